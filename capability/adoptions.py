@@ -25,9 +25,10 @@ __all__ = ["AdoptedRange", "Adoptions"]
 @frozen(eq=False)
 class AdoptedRange:
     """
-    A range of an author's invalid log entries that another member has made valid again.
+    A range of an author's log entries that another member has re-authorized ("adopted").
 
-    That member "adopts" the entries: they are checked against its permissions, not the author's.
+    The entries were invalid because their author's grant was revoked, expired or missing. They are
+    now checked against the adopting member's permissions instead.
     """
 
     by: AuthorityEntry
@@ -37,7 +38,11 @@ class AdoptedRange:
 
     @property
     def authority(self) -> Authority:
-        """The permissions of the member that took over these log entries, used to validate them."""
+        """
+        The permissions of the member that vouched for these otherwise unauthorized entries.
+
+        The entries are validated against these permissions instead of their author's.
+        """
         assert self.by.under is not None, "a valid entry has an authority"
         return self.by.under
 
@@ -45,10 +50,10 @@ class AdoptedRange:
 @define(eq=False)
 class Adoptions:
     """
-    An index of adoptions, by the author whose log entries they restore.
+    An index of adoptions, by the author whose log entries they re-authorize.
 
-    An adoption is a signed record in which a member takes responsibility for another author's
-    invalid (for example, revoked) entries, which makes them valid again.
+    An adoption is a signed record in which a member vouches for another author's unauthorized (for
+    example, revoked) entries. They are then valid under that member's grant.
     """
 
     links: Links
@@ -63,7 +68,11 @@ class Adoptions:
         return bool(self._rows)
 
     def add(self, act: AuthorityEntry) -> None:
-        """Index a record that restores another author's invalid log entries, even if invalid."""
+        """
+        Index a record in which a member vouches for another author's unauthorized log entries.
+
+        The record is indexed whether or not its own signer was authorized to write it.
+        """
         for row in act.adopt.ranges if act.adopt is not None else ():
             adopted = AdoptedRange(act, row.first_seq, row.last_seq, row.tip)
             self._rows.setdefault(row.author, []).append(adopted)
@@ -71,9 +80,10 @@ class Adoptions:
 
     def on_change(self, act: AuthorityEntry) -> None:
         """
-        Drop the cached ranges of restored log entries that depend on the changed entry *act*.
+        Drop the cached adoptions that depend on the log entry *act*, whose validity changed.
 
-        *act* is an adoption (the record that restores them) or a grant to their author.
+        In an adoption, a member vouches for another author's unauthorized (for example, revoked)
+        entries. *act* matters if it is such a record, or a grant to that author.
         """
         if act.adopt is not None:
             for row in act.adopt.ranges:
@@ -82,19 +92,24 @@ class Adoptions:
             self.invalidate(act.grant.audience)
 
     def invalidate(self, author: NodeKey) -> None:
-        """Drop the cached list of which of *author*'s invalid log entries have been restored."""
+        """Drop the cache of which of *author*'s unauthorized entries other members vouch for."""
         if author in self._rows:
             self._binding.pop(author, None)
             self.changed.add(author)
 
     def is_tip(self, entry_id: bytes) -> bool:
-        """Whether this log entry ends a range that some member has asked to make valid again."""
+        """
+        Whether this is the last in a range of log entries that some member vouches for.
+
+        Vouching (adoption) makes entries valid again after their author's grant was revoked.
+        """
         return entry_id in self._tips
 
     def of(self, author: NodeKey) -> list[AdoptedRange]:
         """
-        Return the ranges of *author*'s log that an authorized member has made valid again.
+        Return the ranges of *author*'s log that a member with authority over it vouches for.
 
+        Entries in them are valid under that member's grant, even if the author's own was revoked.
         Cost: O(ranges), then cached.
         """
         if author not in self._rows:
@@ -114,19 +129,28 @@ class Adoptions:
         return ranges
 
     def covering(self, author: NodeKey, seq: int) -> Iterator[AdoptedRange]:
-        """Yield the restored (adopted) ranges of *author*'s log that contain position *seq*."""
+        """
+        Yield the ranges of *author*'s log that contain *seq* and that another member vouches for.
+
+        Such (adopted) entries are valid even if their author's grant was revoked.
+        """
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
     def span(self, author: NodeKey) -> tuple[int, int]:
         """
-        Return the span of *author*'s log that members have asked to restore, as positions.
+        Return the positions in *author*'s log that enclose all entries vouched for by others.
 
-        The first position is exclusive and the second is inclusive.
+        Members vouch for (adopt) entries to keep them valid although their author's grant was
+        revoked. The first position is exclusive and the second is inclusive.
         """
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
     def take_changed(self) -> set[NodeKey]:
-        """Return the authors whose restored log entries may have changed since the last call."""
+        """
+        Return the authors whose adopted log entries may have changed since the last call.
+
+        An entry is adopted when another member vouches for it, which overrides a revocation.
+        """
         changed, self.changed = self.changed, set()
         return changed

@@ -98,7 +98,11 @@ class Authority:
         return None
 
     def bars_authority_entries(self) -> Reason | None:
-        """Return the condition, if any, that forbids issuing or revoking under this grant."""
+        """
+        Return why this grant cannot be used to issue or revoke other grants, or None.
+
+        It cannot if it is limited to one agent session, or has a caveat that is not understood.
+        """
         if self.denied is None and any(key == CAVEAT_SESSION for key, _ in self.caveats):
             return Reason.CAVEAT_SESSION
         return self.denied

@@ -169,10 +169,12 @@ class Scope:
     """
     One subtree that a grant applies to: the tree item *id* and everything created under it.
 
-    An item's id is a hash of its parent's id and a creation key. *steps* lists the (class, key)
-    pairs that lead down to *id* from subtree number *parent_scope* of the parent grant, so
-    containment can be checked without reading the tree. A root key has one subtree, number 0: the
-    whole tree.
+    An item's id hashes its parent's id, a key that is unique among its siblings, and the key's
+    class (private to one author, or shared). *steps* lists the (class, key) pairs that lead down to
+    *id* from subtree number *parent_scope* of the parent grant.
+
+    Containment can thus be checked without reading the tree. A root key has one subtree, number 0:
+    the whole tree.
     """
 
     parent_scope: int
@@ -180,14 +182,24 @@ class Scope:
     id: WorknodeId
 
     def reached_from(self, start: WorknodeId) -> bool:
-        """Whether the path in `steps` leads from the tree item *start* down to this subtree."""
+        """
+        Whether the tree item that this grant scope covers is *start*, or was created below it.
+
+        An item's id is a hash of its parent's id, so hashing *start* with each recorded step of the
+        path down must give the scope's `id`.
+        """
         current = start
         for key_class, key in self.steps:
             current = worknode_id(current, key_class, key)
         return current == self.id
 
     def value(self) -> tuple[Value, ...]:
-        """Return this subtree of a grant as serialized: [parent_scope, [[class, key]…], id]."""
+        """
+        Serialize this scope, the subtree of items to which a grant applies.
+
+        The result has three parts: the index of the parent grant's scope that contains it, the path
+        down from there as one (key class, key) pair per item, and the id of its top item.
+        """
         return (self.parent_scope, self.steps, self.id)
 
 
@@ -280,10 +292,11 @@ def decode_grant(body: bytes) -> Grant:
 @frozen
 class PinRow:
     """
-    The last entries of one author's two logs, as seen by the node that signs this record.
+    The latest entries of one author, as listed in a revocation or another signed record.
 
-    *auth* refers to the log of grants and revocations, and *data* to the log of item changes. In a
-    confirmation (`Pin`), None makes no statement. In a revocation, it leaves no entry valid.
+    Each author has two logs: *auth* refers to its grants and revocations, and *data* to its changes
+    to items. In a revocation, later entries are invalid, and None means that all are. In a record
+    that only states what its signer has seen (`Pin`), None states nothing.
     """
 
     author: NodeKey
@@ -291,15 +304,20 @@ class PinRow:
     data: Tip | None
 
     def value(self) -> tuple[Value, ...]:
-        """Return the author's key and last log entries as serialized: [author, auth, data]."""
+        """
+        Serialize as [author's key, its last permission change, its last data write].
+
+        The two are kept in separate logs. Each is given as (position, entry id), or None.
+        """
         return (self.author, self.auth, self.data)
 
 
 def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
     """
-    Decode the last log entry of each author, as listed in a revocation or a confirmation.
+    Decode a list of authors, each with the position and id of its latest log entries.
 
-    Raises FormError unless the list is strictly ascending by author.
+    A revocation, for example, uses it to mark the last entries that stay valid. Raises FormError
+    unless the list is strictly ascending by author.
     """
     rows = tuple(_row(row, what) for row in array(value, f"{what} rows", most=PIN_ROWS_MAX))
     ascending((row.author for row in rows), f"{what} rows")
@@ -323,16 +341,20 @@ def _tip(value: Value, what: str) -> Tip | None:
 @frozen
 class Pin:
     """
-    A signed confirmation of the latest entries in other authors' hash-chained logs.
+    A member's signed list of the latest entries that it has seen in other authors' logs.
 
-    If such a log forks into two conflicting histories, the confirmed one is the valid one.
+    If one of those authors signs two conflicting histories, the listed one is the valid one.
     """
 
     rows: tuple[PinRow, ...]
     flags: int
 
     def encode(self) -> bytes:
-        """Serialize the confirmed log positions. Raises FormError if one is unsorted or invalid."""
+        """
+        Serialize this list of the latest entries that its signer saw in other authors' logs.
+
+        Raises FormError if the list is unsorted or malformed.
+        """
         value = (tuple(row.value() for row in self.rows), self.flags)
         _pin(value)
         return encode_body(value, "pin")
@@ -343,5 +365,5 @@ def _pin(value: tuple[Value, ...]) -> Pin:
 
 
 def decode_pin(body: bytes) -> Pin:
-    """Decode a pin: a signed confirmation of the latest entries in other authors' logs."""
+    """Decode a pin: a member's signed list of the latest entries it saw in other authors' logs."""
     return _pin(decode_body(body, 2, "pin"))

@@ -12,10 +12,13 @@ __all__ = ["NOTHING", "Change"]
 @frozen
 class Change:
     """
-    Which log entries need revalidation after a new entry or evidence of a fork was stored.
+    Which log entries need their authorization rechecked after a new entry was stored.
 
-    All fields are sorted. The new entry and the end of its own log always change and are not
-    listed.
+    Each author has one log of permission changes and one of data writes. A log forks if its author
+    signs conflicting entries, and storing proof of that also gives a `Change`. A data log stops
+    accepting entries after too many unauthorized ones.
+
+    All fields are sorted. The new entry, and the fact that its own log grew, are not listed.
 
     - `leaves`: ids of grants; revalidate every entry written under one.
     - `lanes`: forked logs; recompute their last valid entry, and revalidate from `fork_seq` on.

@@ -75,9 +75,9 @@ class Data:
     The payload of a log entry that changes tree items: lookup tables and unparsed operations.
 
     *refs* lists ids of other log entries. The first *nheads* are the latest entries that the author
-    had seen, and serve only as evidence. *session* identifies the writing agent, and is empty for
-    the node itself. *frontier* is empty, or a hash of how much of each log the author had when it
-    signed.
+    had seen, and only establish causal order. *session* identifies the writing agent, and is empty
+    for the node itself. *frontier* is empty, or a hash of how much of each log the author had when
+    it signed.
     """
 
     session: bytes

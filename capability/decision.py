@@ -40,9 +40,10 @@ _CHECKED_MAX: Final = 4_096
 @frozen
 class Decision:
     """
-    A value for a tree item's field, agreed by consensus and signed by the voting nodes.
+    A value for a tree item's field, signed by a majority of the nodes in a Raft group.
 
-    *index* is the decision's position in their consensus log.
+    Fields that must not be overwritten concurrently are set this way. *index* is the decision's
+    position in the group's log.
     """
 
     ns: int
@@ -52,14 +53,22 @@ class Decision:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Serialize the agreed field value and its signatures, for storage on the tree item."""
+        """
+        Serialize a field value with the signatures of the Raft majority that agreed on it.
+
+        The result is stored on the tree item, so that any node can verify it.
+        """
         return encode_body(
             (self.ns, self.name, self.value, self.index, self.signatures), "decision"
         )
 
     @classmethod
     def decode(cls, data: bytes) -> Decision:
-        """Deserialize a field value and the voters' signatures on it. Raises FormError."""
+        """
+        Deserialize a field value with the signatures of the Raft majority that agreed on it.
+
+        Fields that must not be overwritten concurrently are set this way. Raises FormError.
+        """
         ns, name, value, index, pairs = decode_body(data, 5, "decision")
         check_value(value)
         return cls(
@@ -73,16 +82,17 @@ class Decision:
 
 def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
     """
-    Return the key under which the consensus group stores one field of a tree item.
+    Return the key under which a Raft group stores a strongly consistent field of a tree item.
 
-    *lot* is the random id that ties the group of voting nodes to the item.
+    *lot* is a random id stored on the item with the list of the group's nodes. It is hashed in, so
+    that signatures made for another group or item cannot be reused.
     """
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
 
 def statement(register: bytes, index: int, value: bytes) -> bytes:
     """
-    Return the bytes that voting nodes sign to certify that a field was set to *value*.
+    Return the bytes that a Raft group's nodes sign to certify that a field was set to *value*.
 
     *register* identifies the field, and *index* is the decision's position in the consensus log.
     """

@@ -53,7 +53,12 @@ KIND_FIRST_DATA: Final = 16
 
 @frozen
 class Header:
-    """The signed part of a log entry. `leaf` is the id of its grant, or empty for a root key."""
+    """
+    The signed part of a log entry: its author, position, timestamp, type and body hash.
+
+    `leaf` is the id of the permission grant that authorizes the entry. It is empty if the author is
+    one of the network's founding (root) keys, which need no grant.
+    """
 
     author: NodeKey
     lane: int

@@ -52,9 +52,10 @@ __all__ = [
 @frozen(eq=False)
 class Statement:
     """
-    A signed confirmation that an author's log has the entry *tip* at position *seq*.
+    A member's signed statement that it saw entry *tip* at position *seq* of an author's log.
 
-    *pin* is the log entry that makes the confirmation.
+    If the author signs conflicting histories, such statements decide which one is valid. *pin* is
+    the member's own log entry that contains the statement.
     """
 
     pin: AuthorityEntry
@@ -64,7 +65,7 @@ class Statement:
 
 class Pins:
     """
-    An index of pins: signed confirmations of the latest entry in another author's log.
+    An index of pins: records in which a member signs the latest entry it saw in another's log.
 
     If that log forks into conflicting histories, its pins decide which one is valid.
     """
@@ -77,35 +78,56 @@ class Pins:
         self._tips: dict[bytes, list[AuthorityEntry]] = {}
 
     def add(self, act: AuthorityEntry) -> None:
-        """Index each log position that the signed confirmation *act* lists. Cost: O(positions)."""
+        """
+        Index *act*, a member's signed list of the latest entries it saw in other authors' logs.
+
+        Such a list decides which history is valid if one of those logs forks. Cost: O(its length).
+        """
         for key, seq, tip in lanes_named(act.pin):
             statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
             statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[AuthorityEntry]:
-        """Return the signed confirmations, valid or not, that name this as a log's last entry."""
+        """
+        Return the records in which members signed that this was the latest entry they saw.
+
+        Records whose signers were not authorized are included.
+        """
         return self._tips.get(entry_id, ())
 
     def of(self, key: LaneKey) -> Iterable[Statement]:
-        """Return all signed confirmations, valid or not, of the latest entry in the log *key*."""
+        """
+        Return members' signed statements of which entry they saw last in the log *key*.
+
+        They decide which history is valid if the log forks. Unauthorized ones are included.
+        """
         return chain.from_iterable(self._rows.get(key, {}).values())
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
-        """Return *author*'s signed confirmations of the last entry in the log *key*. Cost: O(1)."""
+        """
+        Return *author*'s signed statements of which entry it saw last in another's log, *key*.
+
+        Cost: O(1).
+        """
         return self._rows.get(key, {}).get(author, ())
 
     def valid_after_fork(self, key: LaneKey, fork_seq: int) -> list[Statement]:
         """
-        Return the valid signed confirmations of a forked log's entries from *fork_seq* on.
+        Return members' valid signed statements of which entries they saw after a log forked.
 
-        The confirmed entries need not be stored on this node.
+        They decide which of the log's conflicting histories, which diverge at *fork_seq*, is valid.
+        The entries that they name need not be stored on this node.
         """
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
-    """Return (log, position, entry id) for each log entry that the confirmation *pin* lists."""
+    """
+    Return (log, position, entry id) for each entry in *pin*.
+
+    A pin is a member's signed list of the latest entries that it saw in other authors' logs.
+    """
     tips = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
@@ -116,9 +138,10 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
 
 def is_effective(pin: AuthorityEntry, target: Authority) -> bool:
     """
-    Whether the signer of *pin* may pick the valid branch of a forked log.
+    Whether a member may decide which of another author's conflicting log histories is valid.
 
-    The answer applies to the log's entries that were written under the grant *target*.
+    *pin* is the record in which the member names the history that it saw. It decides for entries
+    written under the grant *target* only if the member's own grant outranks *target*.
     """
     return pin.under is not None and is_above(pin.under, target)
 
@@ -139,9 +162,10 @@ def is_above(by: Authority, target: Authority) -> bool:
 
 def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
     """
-    Whether the signer of *pin* has authority over some grant to *author*.
+    Whether the member that signed the record *pin* outranks *author* in the delegation tree.
 
-    Only such a signer may pick the valid branch when *author*'s log forks.
+    It does if one of *author*'s grants derives from its own, or if it may revoke one. Only such a
+    member may decide which history is valid when *author* signs conflicting ones.
     """
     if pin.under is None:
         return False
@@ -153,9 +177,11 @@ def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
 
 def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> bool:
     """
-    Whether any of the confirmations *pins* may pick the valid branch of *author*'s forked log.
+    Whether any of *pins* can decide which of *author*'s conflicting log histories is valid.
 
-    Anyone can sign a confirmation, so unauthorized ones must not trigger a full revalidation.
+    A pin is a signed statement of the latest entry seen in a log. It decides only if its signer
+    delegated, or may revoke, a grant of *author*. Anyone can sign one, so the others must not
+    trigger a full revalidation.
     """
     # A pin's effect depends only on the grant under which it was issued.
     return any(
@@ -166,7 +192,12 @@ def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> 
 
 @define
 class BranchChoice:
-    """The branch chosen as valid in a forked log, and the signed confirmations that chose it."""
+    """
+    Which history is valid in a log whose author signed conflicting ones, and the evidence.
+
+    The evidence, `statements`, comes from members with authority over the author, each of which
+    signed the latest entry that it had seen.
+    """
 
     path: Path | None = None
     #: Statements that name a tip on the path.
@@ -180,10 +211,11 @@ class BranchChoice:
 
     def last_valid_seq(self, authority: Authority) -> int:
         """
-        Return the last position on a forked log's chosen branch that is valid under a grant.
+        Return how far the winning history of a forked log is valid for writes under a grant.
 
-        Returns 0 if there is none. Cost: O(confirmations) on the first call, then O(length of the
-        grant's chain + grants with REVOKE that issued confirmations).
+        That is the furthest position that a member with authority over the grant has signed as
+        seen, or 0. Cost: O(signed statements) on the first call, then O(length of the grant's chain
+        + signers' grants that have the REVOKE permission).
         """
         last = self._last_valid.get(authority.leaf)
         if last is None:
@@ -209,10 +241,10 @@ def _has_revoke(pin: AuthorityEntry) -> bool:
 
 def levels(grants: Sequence[Authority]) -> Callable[[AuthorityEntry], int | None]:
     """
-    Return a function that computes the priority of a signed confirmation (pin) of a log entry.
+    Return a function that ranks members' votes on which of an author's log histories is valid.
 
-    The priority is the length of the shortest delegation chain among those *grants* over which the
-    signer has authority, or None if there is none. Lower values win when a fork is resolved.
+    *grants* are the author's. Of those that the signer of a vote (pin) delegated or may revoke, the
+    shortest delegation chain gives its priority; None if there is none. Lower values win.
 
     Both *grants* and the signers' grants may number thousands. Cost: O(grants) once, and again for
     each distinct set of subtrees and chain length among signers with the REVOKE permission.
@@ -245,14 +277,17 @@ def choose(
     covers: Callable[[Path], bool],
 ) -> BranchChoice:
     """
-    Select the valid branch of an author's forked log, using other members' confirmations.
+    Select the valid history of a log whose author signed conflicting ones (a fork).
 
-    Cost: O(confirmations + grants + their branches), plus O(grants) for each distinct set of
-    subtrees and chain length among signers with the REVOKE permission.
+    Other members sign statements of the latest entry that they saw. The signer with authority over
+    the author's grant nearest to the root decides; other statements can only extend its choice.
+
+    Cost: O(statements + grants + their branches), plus O(grants) for each distinct set of subtrees
+    and chain length among signers with the REVOKE permission.
 
     Args:
         lane: The forked log.
-        rows: The valid confirmations of its entries at or after the fork.
+        rows: The valid statements about its entries at or after the fork.
         grants: The valid grants to its author.
         covers: Whether a branch is within the log's limit on unauthorized entries.
     """
@@ -281,7 +316,12 @@ def choose(
 
 
 def is_covered(act: AuthorityEntry, lane: Lane, statements: Iterable[Statement]) -> bool:
-    """Whether an authorized member has confirmed this log entry, or a later one on its branch."""
+    """
+    Whether a member with authority over this log entry's author has signed that it saw it.
+
+    Signing a later entry of the same history also qualifies. This protects the entry if its author
+    signs a conflicting one.
+    """
     for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue

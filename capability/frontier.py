@@ -32,10 +32,11 @@ RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 @frozen
 class FrontierRow:
     """
-    The last stored entry of one author's log: its position, its id, and any fork evidence.
+    How far one author's log is stored: the position and id of its last entry.
 
-    For a forked log this is the last entry of the chosen branch, or, if none has been chosen, the
-    last entry before the fork.
+    If the author signed conflicting histories, *proof* is a hash of the evidence. The entry is then
+    the last of the history that a member with authority over the author signed as seen, or, failing
+    that, the last before the conflict.
     """
 
     author: NodeKey
@@ -45,7 +46,11 @@ class FrontierRow:
     proof: bytes
 
     def value(self) -> RowValue:
-        """Return the log's last entry as sent to peers: [author, position, id, fork evidence]."""
+        """
+        Return the log's last entry as sent to peers: [author, position, id, proof].
+
+        *proof* is empty unless the author has signed two conflicting entries.
+        """
         return (self.author, self.seq, self.head, self.proof)
 
     @property
@@ -77,7 +82,12 @@ def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
 
 
 class _Tree:
-    """A Merkle tree over the last entry of each author's permission log, or of each data log."""
+    """
+    A Merkle tree over the last log entry of each author, to compare replicas cheaply.
+
+    Authors keep permission changes and data writes in separate logs, and each type has its own
+    tree.
+    """
 
     __slots__ = ("_buckets", "_dirty", "_hashes", "_root")
 
@@ -122,8 +132,9 @@ class Frontier:
     """
     A version vector: the last stored entry of every author's logs, with Merkle roots.
 
-    There is one root for the permission logs and one for the data logs. `version` counts local
-    changes, records when each log last changed, and is meaningless to a peer.
+    Each author has one log of permission changes and one of data writes, and each type has its own
+    root. `version` counts local changes, records when each log last changed, and is meaningless to
+    a peer.
     """
 
     __slots__ = ("_changed_at", "_removed", "_trees", "version")
@@ -156,11 +167,11 @@ class Frontier:
         return True
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow | None:
-        """Return the last entry of *author*'s permission log (*lane* 0) or data log (1), if any."""
+        """Return *author*'s last stored permission change (*lane* 0) or data write (1), if any."""
         return self._trees[lane].get(author)
 
     def rows(self, lane: int) -> Iterator[FrontierRow]:
-        """Yield the last entry of each permission log (*lane* 0) or data log (1), by author."""
+        """Yield each author's latest permission change (*lane* 0) or data write (1), sorted."""
         return self._trees[lane].rows()
 
     def rows_since(self, version: int) -> list[FrontierRow]:

@@ -61,7 +61,12 @@ def body_hash(body: bytes) -> bytes:
 
 
 def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
-    """Return the 16-byte id of the tree item created under *parent* with this creation key."""
+    """
+    Return a tree item's 16-byte id: the hash of its parent's id, *key_class* and *key*.
+
+    *key* is a byte string that tells the item from its siblings. *key_class* says whether it is
+    private to one author, or a shared name with which every node derives the same item.
+    """
     return WorknodeId(digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES))
 
 
@@ -73,14 +78,22 @@ def root_worknode(mesh_id: bytes) -> WorknodeId:
 
 
 def own_key(author: NodeKey, nonce: bytes) -> bytes:
-    """Return a key for creating a tree item that only *author* may use: author ‖ nonce."""
+    """
+    Return the bytes author ‖ nonce, from which a new tree item's id is hashed.
+
+    They contain *author*'s public key, so no other node may create an item with that id.
+    """
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"the nonce must have {NONCE_BYTES} bytes, got {len(nonce)}")
     return author + nonce
 
 
 def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
-    """Whether a tree item's creation key contains *author*, so only that node may create it."""
+    """
+    Whether *key*, the bytes from which a new tree item's id is hashed, belongs to *author*.
+
+    It does if it is *author*'s public key followed by a nonce. Only that node may create the item.
+    """
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 

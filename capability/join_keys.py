@@ -28,11 +28,14 @@ class JoinKeys:
 
     def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
-        Return the uses of *me*'s invitation tickets that *me* has yet to confirm.
+        Return the uses of *me*'s invitation tickets that *me* has not countersigned yet.
 
-        Each use is the last entry in the log of a ticket's key; for a forked log, of the branch
-        that arrived first. Uses beyond the ticket's limit are omitted: a ticket key that keeps
-        writing must not force its inviter to write. Cost: O(ticket keys + own confirmations).
+        A ticket contains a key, which admits a node by signing an entry in its own log. The inviter
+        countersigns the last such entry (the first to arrive, if they conflict), so that reusing
+        the ticket cannot invalidate it.
+
+        Uses beyond the ticket's limit are omitted: a ticket key that keeps writing must not force
+        its inviter to write. Cost: O(ticket keys + own countersignatures).
         """
         rows = []
         for audience, grants in self.links.invited_by(me):
@@ -47,19 +50,19 @@ class JoinKeys:
 
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
-        Return the id of the grant under which *me* issued the invitation ticket with this key.
+        Return the id of the grant that authorized *me* to issue the invitation with this key.
 
-        Others may have issued grants to the same key, but *me* cannot confirm uses of those.
+        *me* needs it to countersign that a node joined with the invitation. Grants that others
+        issued to the same key are ignored.
         """
         grants = self.links.invitations(me, key)
         return next(act.header.leaf for act in grants if act.counts)
 
     def provisional(self, author: NodeKey) -> bool:
         """
-        Whether *author* joined with an invitation ticket whose use is not yet confirmed.
+        Whether *author* joined with an invitation, and the inviter has not countersigned that yet.
 
-        Until the inviter signs a confirmation, a second use of the same ticket can invalidate the
-        membership.
+        Until then, a second use of the same invitation can invalidate the membership.
         """
         if author in self.links.roots:
             return False
@@ -74,7 +77,11 @@ class JoinKeys:
         return has_unconfirmed
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
-        """Return the id of the log entry that confirms an invited node's membership, if any."""
+        """
+        Return the id of the log entry in which an inviter countersigned a node's joining, if any.
+
+        *grant_id* is the membership grant that the node obtained with the invitation.
+        """
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None

@@ -264,7 +264,11 @@ class Lane:
         return Placement.STALE if header.hlc <= before else Placement.BRANCH
 
     def count_off_path(self, path: Path | None) -> int:
-        """Count a forked log's entries that are not on the selected branch *path*. Cost: O(1)."""
+        """
+        Count the entries of a log with conflicting histories that are not on the history *path*.
+
+        Cost: O(1).
+        """
         if self.fork_seq is None:
             return 0
         stored = len(self.branches) + max(self._length - self.fork_seq + 1, 0)

@@ -30,9 +30,9 @@ IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 @define
 class _Tally:
     """
-    Which entries of one author's data log are unauthorized ("dead"), as far as scanned.
+    Which entries in one author's log of data writes are unauthorized ("dead"), so far.
 
-    The scan reaches at least the point where the log stops accepting entries.
+    Scanning can stop once their number reaches the limit, because all later entries are rejected.
     """
 
     seen: int = 0
@@ -45,7 +45,11 @@ class _Tally:
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
-        """Remove and return the positions of possibly valid log entries under the grant *leaf*."""
+        """
+        Remove from this index, and return, the positions of entries that use the grant *leaf*.
+
+        These are the entries not yet known to be unauthorized; the caller rechecks them.
+        """
         seqs = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
             seqs.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
@@ -56,9 +60,10 @@ class _Tally:
 @define
 class LaneEnds:
     """
-    Finds where an author's data log is closed for having too many unauthorized entries.
+    Finds where an author's log of data writes reaches the limit on unauthorized entries.
 
-    Each entry is checked once, and the result is cached.
+    All later entries are rejected, so a revoked author cannot make other nodes store unlimited
+    data. Each entry is checked once, and the result is cached.
     """
 
     is_dead: IsDead
@@ -66,7 +71,11 @@ class LaneEnds:
     _tallies: dict[NodeKey, _Tally] = field(factory=dict)
 
     def of(self, author: NodeKey, lane: Lane) -> int | None:
-        """Return where *author*'s log was closed for too many unauthorized entries, or None."""
+        """
+        Return where *author*'s log hit the limit on unauthorized entries, or None.
+
+        All entries after that position are rejected.
+        """
         # Most lanes take this fast path.
         if len(lane) < self.dead_max:
             return None
@@ -74,9 +83,10 @@ class LaneEnds:
 
     def cached_end(self, author: NodeKey) -> int | None:
         """
-        Return the cached position where *author*'s log was closed for unauthorized entries.
+        Return the cached position at which *author*'s log hit the limit on unauthorized entries.
 
-        Returns None if the log was open when last scanned. New entries are not scanned.
+        All later entries are rejected. Returns None if the log was below the limit when last
+        scanned; new entries are not scanned.
         """
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
@@ -102,7 +112,7 @@ class LaneEnds:
             leaves: Whether each grant is now valid; None if its revocations may have changed too.
 
         Returns:
-            Whether the position at which the log is closed for unauthorized entries has moved.
+            Whether the position at which the log hits its limit on unauthorized entries has moved.
         """
         old_end = self.cached_end(author)
         if (tally := self._tallies.get(author)) is not None:
@@ -140,7 +150,12 @@ class LaneEnds:
                 del tally.dead[at]
 
     def covers(self, author: NodeKey, lane: Lane, path: Path) -> bool:
-        """Whether a log's branch is within the limit on unauthorized entries. Cost: O(branch)."""
+        """
+        Whether *path*, one of an author's conflicting log histories, may still be accepted.
+
+        It may unless it has too many unauthorized entries. Some are tolerated because an author
+        keeps writing until it learns that its grant was revoked. Cost: O(branch).
+        """
         if path.seq <= self.dead_max:
             return True
         tally = self._tally(author, lane)

@@ -93,15 +93,20 @@ class Ledger:
 
     def continues(self, header: Header, entry_id: bytes) -> Placement:
         """
-        Return whether an entry extends, forks or repeats its author's log, or leaves a gap.
+        Classify an entry as extending, forking, duplicating or not connecting to its author's log.
 
-        Unlike `place`, this ignores permissions and size limits.
+        Only the hash chain and timestamps are checked, not permissions or size limits.
         """
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
     def _is_beyond(self, header: Header, place: Placement) -> bool:
-        """Whether an author's log was closed before this entry, or has too many forked entries."""
+        """
+        Whether this entry must be refused because its author's log has reached a limit.
+
+        The limits are on the number of permission changes, of unauthorized entries, and of entries
+        in conflicting histories that are not the valid one.
+        """
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
         key = (header.author, header.lane)
@@ -201,7 +206,12 @@ class Ledger:
         return self._validator.validate(header, entry_id, lane)
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
-        """Return *author*'s permissions under the grant *leaf*; None if invalid or another's."""
+        """
+        Return the permissions that the grant with the id *leaf* gives *author*.
+
+        Returns None if the grant is unknown, invalid or issued to someone else. An empty id asks
+        for the permissions of a root key.
+        """
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
             return self.links.root if single else None
@@ -212,10 +222,10 @@ class Ledger:
 
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
         """
-        Return the permissions of the member that made this invalid log entry valid again.
+        Return the permissions of the member that vouches for this unauthorized log entry.
 
-        The entry's operations are checked against them. Returns None if the entry is valid by
-        itself, or if no member has restored (adopted) it.
+        The entry's operations are checked against them instead of its author's, whose grant may
+        have been revoked. Returns None if the entry is valid by itself, or nobody vouches for it.
         """
         lane = self._lanes[header.author, header.lane]
         is_own = self._validator.validate_own_authority(header, entry_id, lane) == _COUNTS
@@ -268,32 +278,50 @@ class Ledger:
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
-        """Return the branch chosen as valid in an author's forked log; None if there is none."""
+        """
+        Return the valid one of the conflicting histories in an author's log, or None.
+
+        Members with authority over the author decide it by signing the latest entry that they saw.
+        """
         return self._validator.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        Return the last entry of an author's log that every replica must store, or None.
+        Return the last entry up to which an author's log is replicated to all nodes, or None.
 
-        The result is its position, its id, and any evidence that the log forked. Cost: O(1); the
-        first call for a forked log is linear in the confirmations that choose its branch.
+        That is its newest entry, unless the log has conflicting histories (only the valid one is
+        replicated) or hit the limit on unauthorized entries. The result is the entry's position,
+        its id, and any proof of the conflict.
+
+        Cost: O(1); the first call for a forked log is linear in the pins that choose its branch.
         """
         return self._validator.covered((author, lane))
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether a stored entry is in the part of its log that every replica must have."""
+        """
+        Whether a stored log entry must be replicated to all nodes.
+
+        It need not be if its author has no valid grant, if it is not on the valid side of a fork in
+        the log, or if it follows too many unauthorized entries.
+        """
         return self._validator.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """
-        Return where an author's log was closed for having too many unauthorized entries.
+        Return the position after which an author's log entries are all rejected, or None.
 
-        Returns None if the log is open or forked.
+        That is where the log reached the limit on unauthorized entries. A log with conflicting
+        histories gives None, because the limit then applies to each history separately.
         """
         return self._validator.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
-        """Whether entry *tip* was chosen as a forked log's valid branch but is not stored yet."""
+        """
+        Whether entry *tip* is missing here although a member has named it to resolve a fork.
+
+        When an author signs conflicting log histories, a member with authority over it picks the
+        valid one by naming its last entry.
+        """
         return self._validator.awaits((author, lane), seq, tip)
 
     @property
@@ -355,7 +383,11 @@ class Ledger:
         resolved: list[AuthorityEntry],
         named: bool,
     ) -> Change:
-        """Update the cached validation results after the log *key* grew; report what changed."""
+        """
+        Recheck which entries are authorized after one author's log grew; return what changed.
+
+        *key* identifies that log by author and type.
+        """
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}
@@ -400,7 +432,12 @@ class Ledger:
         )
 
     def _forks_touched(self, act: AuthorityEntry) -> list[LaneKey]:
-        """Return the forked logs whose valid branch may change because of the entry *act*."""
+        """
+        Return the logs with conflicting histories whose winner the new entry *act* may change.
+
+        It may if it is a grant to such a log's author, or a signed statement by a member with
+        authority over that author of which history it saw.
+        """
         if not act.counts:
             return []
         if act.confers is not None:
@@ -410,7 +447,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _resolution_changed(self, key: LaneKey) -> bool:
-        """Whether a log's fork position or chosen branch has changed since it was last checked."""
+        """Whether a log's conflicting histories diverge elsewhere, or another wins, than before."""
         lane = self._lanes[key]
         fork_seq = self._validator.fork(key, lane)
         inputs: tuple[object, ...] = (None,)

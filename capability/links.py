@@ -118,9 +118,10 @@ class AuthorityEntry:
 
 def note_above(least: dict[bytes, int], grant: Authority) -> None:
     """
-    Update *least*, which maps each ancestor grant to the least depth of a grant below it.
+    Record *grant*'s delegation depth in *least*, under the id of each of its ancestor grants.
 
-    The empty id stands for the root keys. Cost: O(length of *grant*'s delegation chain).
+    Depth is the number of grants from a root key. Over repeated calls, each ancestor keeps the
+    smallest depth passed in. The empty id stands for the root keys. Cost: O(depth).
     """
     for leaf in (b"", *grant.chain[:-1]):
         least[leaf] = min(least.get(leaf, grant.rank), grant.rank)
@@ -220,7 +221,11 @@ class Links:
         ]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
-        """Map each grant from which *author*'s grants derive to the least depth of those grants."""
+        """
+        Map each ancestor of *author*'s grants to the depth of the shallowest one derived from it.
+
+        A grant's depth is the length of its delegation chain from a root key.
+        """
         return self._above.get(author, {})
 
     def ranks_of(self, author: NodeKey) -> list[int]:
@@ -231,7 +236,7 @@ class Links:
         return sorted({ROTATION_RANK, 0, *ranks} if self.is_root(author) else ranks)
 
     def cuts(self) -> list[AuthorityEntry]:
-        """Return the valid log entries that revoke or close a grant, in arrival order."""
+        """Return the valid log entries that revoke a grant, in arrival order."""
         return [act for act in self._cuts if act.counts]
 
     def issued_under(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
@@ -243,7 +248,11 @@ class Links:
         return sorted(self._invited.get(author, {}).items())
 
     def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[AuthorityEntry]:
-        """Return the grants that *author* issued to the invitation whose key is *audience*."""
+        """
+        Return the grants that *author* issued to the public key *audience* of an invitation.
+
+        Each invitation ticket contains its own key pair, with which its bearer admits a new node.
+        """
         return self._invited[author][audience]
 
     def audiences(self) -> tuple[NodeKey, ...]:

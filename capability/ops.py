@@ -99,7 +99,13 @@ WireDot: TypeAlias = tuple[int, int]
 
 @frozen
 class Create:
-    """An operation that creates a tree item, whose id hashes *parent*, *key_class* and *key*."""
+    """
+    An operation that creates a tree item, such as a task, under *parent*.
+
+    The item's id is a hash of *parent*, *key_class* and *key*. *key* tells it from its siblings:
+    either the author's public key and a nonce, or a name that any node may use, as *key_class*
+    says.
+    """
 
     parent: WorknodeId
     key_class: int
@@ -228,7 +234,11 @@ class Result:
 
 @frozen
 class Reserved:
-    """An attestation operation (verdict, value), reserved for later use. Its format is frozen."""
+    """
+    A placeholder for an operation type that is reserved for later releases and has no effect.
+
+    The only such type is `attest`, whose two *fields* are an integer verdict and a value.
+    """
 
     code: int
     fields: tuple[Value, ...]

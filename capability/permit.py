@@ -48,7 +48,7 @@ class Voters:
 
     def have_signed(self, signed: bytes, signatures: tuple[tuple[NodeKey, bytes], ...]) -> bool:
         """
-        Whether a majority of the voting nodes has validly signed the bytes *signed*.
+        Whether a majority of the nodes in this group has validly signed the bytes *signed*.
 
         Cost: 55 µs per signature checked.
         """
@@ -61,13 +61,17 @@ class Voters:
         return needed == 0
 
     def encode(self) -> bytes:
-        """Serialize the voting nodes' keys and their group id, for storage in a task's field."""
+        """
+        Serialize the keys of the nodes whose majority decides who may claim a task.
+
+        They are preceded by the random id that ties their signatures to this task.
+        """
         return self.lot + b"".join(self.keys)
 
     @classmethod
     def decode(cls, data: bytes) -> Voters:
         """
-        Deserialize the group of nodes that vote on a task's claims.
+        Deserialize the group of nodes whose majority decides who may claim a task.
 
         Raises:
             FormError: The data is malformed, or lists no node, too many, or one twice.
@@ -88,18 +92,31 @@ class Voters:
 
 @frozen
 class Permit:
-    """A quorum certificate: the voting nodes' signatures on which agent may claim a task."""
+    """
+    A quorum certificate that awards an exclusive task to one agent.
+
+    An exclusive task must never run twice at once. It names a group of nodes when it is created,
+    and a claim is valid only with the signatures of a majority of them.
+    """
 
     index: int
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Serialize the quorum certificate, for storage in a field of the claimed task."""
+        """
+        Serialize this proof that a majority of nodes awarded a task to one agent.
+
+        It is stored in a field of the task, so that any node can verify the claim.
+        """
         return encode_body((self.index, self.signatures), "permit")
 
     @classmethod
     def decode(cls, data: bytes) -> Permit:
-        """Deserialize a quorum certificate for a task's claim. Raises FormError."""
+        """
+        Deserialize the proof that a majority of nodes awarded a task to one agent.
+
+        Raises FormError if it is malformed.
+        """
         index, pairs = decode_body(data, 2, "permit")
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
@@ -121,7 +138,7 @@ def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
 
 def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
     """
-    Return the bytes that voting nodes sign to award a task to one agent.
+    Return the bytes that a majority of nodes must sign to award a task to one agent.
 
     *lot* identifies the task, *holder* the agent's node and *session* the agent. *index* is the
     decision's position in the consensus log.

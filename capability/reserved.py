@@ -69,10 +69,11 @@ __all__ = [
 @frozen
 class Cut:
     """
-    A revocation of the grant *target*, with the last entry of each log that stays valid.
+    A revocation of the grant *target*, with the last entry of each author that stays valid.
 
-    *rows* lists those entries, in addition to the ones listed by the earlier confirmations in
-    *base_pins*. For an author in neither list, no entry written under the grant stays valid.
+    *rows* lists those entries. For an unlisted author, nothing written under the grant stays valid.
+    *base_pins* is reserved for ids of earlier records whose lists this one extends; a revocation
+    that uses it is not yet accepted.
     """
 
     target: bytes
@@ -104,13 +105,18 @@ def _cut(value: tuple[Value, ...]) -> Cut:
 
 
 def decode_cut(body: bytes) -> Cut:
-    """Decode a log entry that revokes or closes a grant; both types have the same format."""
+    """Decode a grant's revocation. Entries of type `revoke` and `seal` share this format."""
     return _cut(decode_body(body, 5, "cut"))
 
 
 @frozen
 class Adoption:
-    """A range of *author*'s invalid log entries to make valid again. *tip* is the last one's id."""
+    """
+    A range of *author*'s log entries that another member vouches for with its own grant.
+
+    This keeps them valid although, for example, the author's grant was revoked. *tip* is the id of
+    the last one.
+    """
 
     author: NodeKey
     first_seq: int
@@ -120,7 +126,12 @@ class Adoption:
 
 @frozen
 class Adopt:
-    """A record that makes other authors' invalid log entries valid under its signer's grant."""
+    """
+    A record in which a member vouches for ranges of other authors' log entries.
+
+    They are then checked against the signer's permissions, so useful work survives when its
+    author's grant is revoked or has expired. The signer must have authority over the authors.
+    """
 
     ranges: tuple[Adoption, ...]
 
@@ -148,7 +159,11 @@ def _adopt(value: Value) -> Adopt:
 
 
 def decode_adopt(body: bytes) -> Adopt:
-    """Decode a record that makes other authors' invalid log entries valid again (an adoption)."""
+    """
+    Decode a record in which a member vouches for other authors' log entries.
+
+    Such a record keeps the entries valid although, for example, their authors were revoked.
+    """
     return _adopt(decode_body(body, None, "adopt"))
 
 
@@ -188,7 +203,11 @@ def decode_rotate(body: bytes) -> Rotate:
 
 @frozen
 class Rules:
-    """A log entry that announces a version of the validation rules. Reserved; not acted on."""
+    """
+    A log entry that announces a new version of the rules for which entries are valid.
+
+    This entry type is reserved for later releases. Nodes store it, but it has no effect.
+    """
 
     version: int
 
@@ -197,7 +216,11 @@ class Rules:
 
 
 def decode_rules(body: bytes) -> Rules:
-    """Decode a log entry that announces a version of the validation rules (a reserved type)."""
+    """
+    Decode a log entry that announces a new version of the rules for which entries are valid.
+
+    This entry type is reserved for later releases and has no effect yet.
+    """
     return Rules(unsigned(decode_body(body, 1, "rules")[0], "rules version"))
 
 

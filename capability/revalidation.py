@@ -28,9 +28,10 @@ __all__ = ["Revalidation", "find_ends"]
 @define
 class Revalidation:
     """
-    One pass that rechecks log entries after a revocation or a fork's valid branch changed.
+    One pass that rechecks which log entries are authorized after permissions changed.
 
-    `Ledger` creates one per change and runs it once.
+    The cause is a revocation, or a change in which of an author's conflicting log histories is
+    valid. `Ledger` creates one per change and runs it once.
     """
 
     validator: Validator
@@ -47,11 +48,11 @@ class Revalidation:
 
     def run(self, keys: Iterable[LaneKey], acts: Iterable[AuthorityEntry]) -> None:
         """
-        Revalidate the log entries *acts*, and those that depend on the forked logs *keys*.
+        Recheck whether the log entries *acts*, and all that depend on them, are authorized.
 
-        Also revalidates the entries under grants whose revocations have changed since the last
-        pass. Cost: O(entries after a re-resolved fork + entries under those grants + their
-        dependents).
+        *keys* are logs with conflicting histories in which a different history may now be the valid
+        one; their entries are rechecked too. So are entries that rely on a grant whose revocations
+        have changed since the last pass. Cost: O(entries rechecked + their dependents).
         """
         self._apply_rotation()
         self._apply_revocations()
@@ -75,7 +76,12 @@ class Revalidation:
             heappush(self._due, (rank, isinstance(item, bytes), item))
 
     def _touch(self, key: LaneKey, *, above: int) -> None:
-        """Schedule a new choice of a forked log's valid branch, for grants deeper than *above*."""
+        """
+        Schedule a new decision on which of the conflicting histories in the log *key* is valid.
+
+        A member's decision binds only authors further down the delegation chain, so only entries
+        whose chain has more than *above* grants are affected.
+        """
         self.touched.add(key)
         self.validator.forget_beyond(key, above)
         # How far a cut extends past a fork depends on the selected branch.
@@ -149,9 +155,10 @@ class Revalidation:
 
     def _affected_entries(self, key: LaneKey, rank: int) -> Iterator[AuthorityEntry]:
         """
-        Yield a forked log's entries whose validity may have changed with the chosen branch.
+        Yield the entries to recheck when another of a log's conflicting histories may have won.
 
-        Only entries whose delegation chain has the length *rank* are yielded.
+        Only entries authorized through exactly *rank* successive grants from a root key are
+        yielded.
         """
         validator = self.validator
         lane = validator.lanes[key]
@@ -174,9 +181,10 @@ class Revalidation:
         self, key: LaneKey, lane: Lane, old: BranchChoice, new: BranchChoice, rank: int
     ) -> Iterator[bytes]:
         """
-        Yield ids of a forked log's entries that may be valid on only the old or the new branch.
+        Yield the ids of entries whose validity may change when a log's fork is decided again.
 
-        Cost: O(ids + branch).
+        Of the log's conflicting histories, *old* was the valid one before, and *new* is now. Cost:
+        O(ids + branch).
         """
         assert lane.fork_seq is not None
         common = _common(lane, old, new, lane.fork_seq - 1)
@@ -195,11 +203,13 @@ def find_ends(
     validator: Validator, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
-    Return the data logs whose last accepted entry moved because the grants *leaves* changed.
+    Return the logs whose cutoff moved because the validity of the grants *leaves* changed.
 
-    Each log comes with the earlier and the later of the two positions; entries outside that range
-    keep their validity. Also includes logs in which another member has newly restored invalid
-    entries, and logs in *settled* (forks resolved again) that have such restored entries.
+    An author's data writes are cut off after too many unauthorized ones. Each log comes with the
+    earlier and the later position; entries outside that range keep their validity.
+
+    Also includes logs with unauthorized entries that another member vouches for (adopts), if those
+    adoptions changed or the log is in *settled*, the logs whose forks were decided again.
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(validator.links.acts.__getitem__, leaves):
@@ -231,7 +241,11 @@ def find_ends(
 
 
 def _common(lane: Lane, old: BranchChoice, new: BranchChoice, child: int) -> int:
-    """Return a position up to which two branches of a forked log agree; *child* if unknown."""
+    """
+    Return a position up to which two histories of a forked log are identical.
+
+    If neither is a prefix of the other, returns *child*, the last position before the fork.
+    """
     shorter, longer = old.path, new.path
     if shorter is None or longer is None:
         return child

@@ -78,7 +78,12 @@ class Rotation:
     def choice(
         self, key: LaneKey, lane: Lane, fork_seq: int, covers: Callable[[Path], bool]
     ) -> BranchChoice:
-        """Choose the valid branch of a retired root key's forked log, as its rotation specifies."""
+        """
+        Choose the valid history among conflicting ones signed by a root key that was replaced.
+
+        The record that replaced the key names the last valid entry in the key's log of writes. The
+        history that leads to that entry wins.
+        """
         tip = self.tip(key)
         if tip is None or tip[0] < fork_seq or not lane.holds(*tip):
             return BranchChoice()

@@ -30,9 +30,11 @@ _SEATS_MAX: Final = 4_096
 @frozen
 class Succession:
     """
-    A signed handover of the vote on a task's claims, from its voting nodes to the nodes *keys*.
+    A signed handover of the right to decide who may claim a task, to the nodes *keys*.
 
-    *index* is the handover's position in the old group's consensus log.
+    An exclusive task is awarded by a majority of a fixed group of nodes, so that it never runs
+    twice at once. That majority signs a handover to replace the group, for example when a node
+    leaves. *index* is the handover's position in the outgoing group's consensus log.
     """
 
     index: int
@@ -40,12 +42,20 @@ class Succession:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """Serialize the signed handover to new voting nodes, for storage in a field of the task."""
+        """
+        Serialize this signed change of the nodes that decide who may claim a task.
+
+        It is stored in a field of the task.
+        """
         return encode_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod
     def decode(cls, data: bytes) -> Succession:
-        """Deserialize a signed handover of a task to new voting nodes. Raises FormError."""
+        """
+        Deserialize a signed change of the nodes that decide who may claim a task.
+
+        Raises FormError if it is malformed.
+        """
         index, keys, pairs = decode_body(data, 3, "succession")
         return cls(
             unsigned(index, "succession index", least=1),
@@ -64,9 +74,10 @@ def read_voters(value: Value) -> tuple[NodeKey, ...]:
 
 def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
     """
-    Return the bytes that a task's voting nodes sign to hand over to the new voters *keys*.
+    Return the bytes to sign so that the nodes *keys* decide from now on who may claim a task.
 
-    *lot* identifies the task, and *index* is the handover's position in the consensus log.
+    A majority of the nodes that have decided it so far must sign. *lot* identifies the task, and
+    *index* is the handover's position in their consensus log.
     """
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
@@ -78,9 +89,10 @@ def _change(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
 @frozen
 class Seat:
     """
-    One of the successive groups of nodes that have voted on a task's claims.
+    A group of nodes whose majority decides, or once decided, who may claim an exclusive task.
 
-    *base* is the number of decisions made by the earlier groups; this group's numbers follow it.
+    The group is replaced when, for example, one of its nodes leaves. *base* is the number of
+    decisions made by the earlier groups; this group's numbers follow it.
     """
 
     voters: bytes
@@ -88,19 +100,28 @@ class Seat:
 
     @property
     def lot(self) -> bytes:
-        """The id under which this group of voting nodes tracks the task in its consensus log."""
+        """
+        The id under which the nodes that decide who may claim a task record their decisions.
+
+        It is unique to this task and group, so their signatures are valid for no other.
+        """
         return self.voters[:WORKNODE_BYTES]
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """The public keys of the task's voting nodes; empty if the stored list is malformed."""
+        """The public keys of the nodes that decide who may claim the task; empty if malformed."""
         try:
             return Voters.decode(self.voters).keys
         except FormError:
             return ()
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
-        """Return the task attempt number that a quorum certificate awards; None if invalid."""
+        """
+        Verify that a majority of this group of nodes signed *permit*, awarding an agent a task.
+
+        The agent is *session* on the node *holder*. Returns the number of its attempt at the task,
+        or None if the permit is invalid.
+        """
         index = verify_permit(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
@@ -108,10 +129,12 @@ class Seat:
 @lru_cache(maxsize=_SEATS_MAX)
 def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
     """
-    Return the successive groups of nodes that vote on a task's claims, the current one last.
+    Return each group of nodes that has decided who may claim a task, the current one last.
+
+    A group hands over to a new one when, for example, one of its nodes leaves.
 
     Args:
-        voters: The voting nodes named when the task was created.
+        voters: The group named when the task was created.
         successions: The stored handovers from one group to the next, from any author.
 
     Never raises. Cost: 55 µs per signature, then cached.
@@ -129,7 +152,11 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
-    """Return a task's next group of voting nodes, if *data* is a handover that *seat* signed."""
+    """
+    Return the nodes that next decide who may claim a task, after the current group *seat*.
+
+    Returns None unless *data* is a handover record signed by a majority of the current group.
+    """
     try:
         group, succession = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:

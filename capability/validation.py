@@ -80,14 +80,24 @@ class Validator:
         return changed
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return where an author's log forks; None if it does not, or was closed before that."""
+        """
+        Return the position at which an author signed conflicting log entries, or None.
+
+        A conflict is ignored if it lies beyond the point from which the log's entries are rejected
+        anyway, because too many unauthorized ones precede it.
+        """
         if lane.fork_seq is None:
             return None
         end = self.end(key, lane)
         return lane.fork_seq if end is None or lane.fork_seq <= end else None
 
     def end(self, key: LaneKey, lane: Lane) -> int | None:
-        """Return where a data log was closed for too many unauthorized entries; None if open."""
+        """
+        Return the position after which all of an author's data writes are rejected, or None.
+
+        That is where its log reached the limit on unauthorized entries. The author's separate log
+        of permission changes has no such limit.
+        """
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
@@ -113,7 +123,8 @@ class Validator:
         """
         Return whether a stored log entry is valid, and why.
 
-        An otherwise invalid entry is valid if an authorized member has restored (adopted) it.
+        An entry that its author's grant does not allow is still valid if a member with authority
+        over the author vouches for (adopts) it.
         """
         result = self.validate_own_authority(header, entry_id, lane)
         if result[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
@@ -121,7 +132,12 @@ class Validator:
         return Verdict.COUNTS, Reason.ADOPTED
 
     def adopter(self, header: Header, entry_id: bytes, lane: Lane) -> Authority | None:
-        """Return the permissions of the member, if any, that made an invalid log entry valid."""
+        """
+        Return the permissions of the member, if any, that vouches for another's log entry.
+
+        A member can sign a record that puts entries under its own grant, so that they stay valid
+        although their author's grant was revoked.
+        """
         key = (header.author, header.lane)
         if not self.adoptions or header.lane != LANE_DATA or not self.requires(header, entry_id):
             return None
@@ -136,7 +152,7 @@ class Validator:
         """
         Validate a log entry against its author's own grant, revocations and any fork.
 
-        Ignores whether another member has restored (adopted) the entry.
+        Ignores that another member may have vouched for the entry, which overrides a revocation.
         """
         if entry_id == self.mesh_id:
             return _COUNTS
@@ -178,10 +194,10 @@ class Validator:
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
-        Return the last position that an author's log shares with the branch that ends at *tip*.
+        Return the last position that an author's log shares with the history that ends at *tip*.
 
-        Only the part of the log that every replica must have is used, so a replica that stores more
-        gets the same result.
+        Entries on a losing side of a fork, or past the limit on unauthorized entries, are ignored.
+        Only some replicas store those, and all must get the same result.
         """
         seq, entry_id = tip
         fork_seq = self.fork(key, lane)
@@ -197,9 +213,11 @@ class Validator:
 
     def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> BranchChoice:
         """
-        Return the branch of a forked log that is valid for grants of delegation depth *rank*.
+        Return which of the conflicting histories in an author's log is valid.
 
-        Only confirmations signed under shallower grants take part in the choice.
+        Other members decide this by signing the latest entry that they saw. To avoid circular
+        dependencies, the result for entries whose delegation chain has *rank* grants uses only
+        signers with shorter chains.
         """
         memo = self.choices.setdefault(key, {})
         selected = memo.get(rank)
@@ -226,18 +244,18 @@ class Validator:
         return selected
 
     def forget(self, keys: Iterable[LaneKey]) -> None:
-        """Drop the cached choice of valid branch for the forked logs *keys*."""
+        """Drop the cache of which conflicting history is valid, for the forked logs *keys*."""
         self.cutoffs.clear()
         for key in keys:
             self.choices.pop(key, None)
 
     def forget_beyond(self, key: LaneKey, rank: int) -> None:
         """
-        Drop a forked log's cached choices of valid branch for grants deeper than *rank*.
+        Drop the cache of which history of a forked log is valid, for chains longer than *rank*.
 
-        For a permission log the choices up to that delegation depth are kept, because they depend
-        only on shallower grants. Thousands of confirmations of one depth then share a single choice
-        for their own validation.
+        The result is cached per length of an entry's delegation chain, because only members with
+        shorter chains may decide it. In a log of permission changes, the results up to *rank* are
+        therefore unaffected and kept, so thousands of entries with one chain length can share one.
         """
         self.cutoffs.clear()
         memo = self.choices.get(key)
@@ -269,10 +287,11 @@ class Validator:
 
     def completes_cutoff(self, entry: Entry, lane: Lane) -> bool:
         """
-        Whether this log entry is the last one that a revocation leaves valid.
+        Whether a revocation or similar record names this log entry as the last valid one.
 
-        The last entry named by a key rotation, or by a record that restores invalid entries, also
-        qualifies. Its arrival can make the entries before it valid.
+        The similar records are a root key's replacement, and a member vouching for another's
+        revoked entries. Earlier entries can be checked against such a record only through the hash
+        chain from this one, so its arrival can make them valid.
         """
         if self.rotation.is_tip(entry.id):
             return True
@@ -289,7 +308,11 @@ class Validator:
     # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
-        """Return the branch chosen as valid in an author's forked log, or None."""
+        """
+        Return the valid one of the conflicting histories in an author's log, or None.
+
+        Members with authority over the author decide it by signing the latest entry that they saw.
+        """
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None:
             return None
@@ -297,9 +320,11 @@ class Validator:
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        Return the last entry of an author's log that every replica must store, or None.
+        Return the last entry up to which an author's log is replicated to all nodes, or None.
 
-        The result is its position, its id, and any evidence that the log forked.
+        That is its newest entry, unless the log has conflicting histories (only the valid one is
+        replicated) or hit the limit on unauthorized entries. The result is the entry's position,
+        its id, and any proof of the conflict.
         """
         lane = self.lanes.get(key)
         if lane is None or lane.is_empty or not self.introduced(key[0]):
@@ -315,7 +340,12 @@ class Validator:
         return fork_seq - 1, lane.at(fork_seq - 1), lane.proof
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """Whether a stored entry is in the part of its log that every replica must have."""
+        """
+        Whether a stored log entry must be replicated to all nodes.
+
+        It need not be if its author has no valid grant, if it is not on the valid side of a fork in
+        the log, or if it follows too many unauthorized entries.
+        """
         key = (header.author, header.lane)
         lane = self.lanes[key]
         if not self.introduced(header.author):
@@ -329,15 +359,21 @@ class Validator:
 
     def ended(self, key: LaneKey) -> int | None:
         """
-        Return where an author's log was closed for having too many unauthorized entries.
+        Return the position after which an author's log entries are all rejected, or None.
 
-        Returns None if the log is open or forked.
+        That is where the log reached the limit on unauthorized entries. A log with conflicting
+        histories gives None, because the limit then applies to each history separately.
         """
         lane = self.lanes.get(key)
         return None if lane is None or self.fork(key, lane) is not None else self.end(key, lane)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
-        """Whether entry *tip* was chosen as a forked log's valid branch but is not stored yet."""
+        """
+        Whether entry *tip* is missing here although a member has named it to resolve a fork.
+
+        When an author signs conflicting log histories, a member with authority over it picks the
+        valid one by naming its last entry.
+        """
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None or lane.holds(seq, tip):
             return False

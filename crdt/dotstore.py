@@ -131,7 +131,12 @@ class DotFun:
         return DotFun(cells)
 
     def leq(self, other: "DotFun", context: CausalContext) -> bool:
-        """Whether *other* has no write that this replica has removed or has a greater value for."""
+        """
+        Whether merging this map of writes into *other* would change none of *other*'s writes.
+
+        It would if this replica has removed one of them. It also would if a faulty author reused a
+        write id and this replica has the bytewise greater value, which wins.
+        """
         return all(
             self.cells[dot] <= value if dot in self.cells else dot not in context
             for dot, value in other.cells.items()

@@ -120,7 +120,11 @@ class Clock:
         return self.reserved
 
     def covered(self, wall_ms: int) -> bool:
-        """Whether the next timestamp would be within the range that `reserve` has reserved."""
+        """
+        Whether the next timestamp is within the upper bound that was reserved in advance.
+
+        The caller persists that bound, so that no timestamp is issued twice after a restart.
+        """
         return max(self.last + 1, wall_ms << COUNTER_BITS) <= self.reserved
 
     def restore(self, upper_bound: int) -> None:

@@ -240,7 +240,8 @@ class MovableTree(Generic[Id]):
         """
         Return the current children of *parent*, ascending by id.
 
-        They are not sorted by position, because the tree does not know an unmoved node's position.
+        This is not their display order among siblings. The tree stores that only for moved nodes,
+        because it is part of a move; the caller keeps the order given at creation.
         """
         return tuple(sorted(self._children.get(parent, ())))
 
@@ -254,7 +255,7 @@ class MovableTree(Generic[Id]):
         return above is not None and self._reaches(above, ancestor)
 
     def displaced(self) -> set[Id]:
-        """Return the tree nodes whose last applied move has changed since the previous call."""
+        """Return the tree nodes that were moved, or had a move undone, since the previous call."""
         before, self._before = self._before, {}
         now = self.effective_move_key
         return {child for child, old in before.items() if now(child) != (old and old.key)}

@@ -157,7 +157,12 @@ class Revoke:
 
 @frozen
 class Adopt:
-    """A request to make another author's invalid log *entries* valid, using this node's grant."""
+    """
+    A request that this node vouch for another author's log *entries* with its own permissions.
+
+    This makes them valid again after, for example, their author's access was revoked. This node
+    must have delegated that access, or be allowed to revoke it.
+    """
 
     request: int
     author: NodeKey
@@ -212,10 +217,11 @@ class Confirm:
 @frozen
 class Decide:
     """
-    A request for a majority of *voters* to let the local agent *session* claim a task.
+    A request to award the exclusive task *node* to the local agent *session*.
 
-    *node* is the task, and *lot* is the id by which the voting nodes know it. With *is_alone*, no
-    other agent on this node has claimed the task.
+    A majority of the nodes *voters* must agree, so that the task never runs twice at once. *lot* is
+    a random id that ties their signatures to this task. *is_alone* means that no other agent on
+    this node has the task, so an earlier award to this node may be replaced.
     """
 
     request: int
@@ -229,11 +235,11 @@ class Decide:
 @frozen
 class DecideValue:
     """
-    A request for a majority of *voters* to set a tree item's field by compare-and-set.
+    A request for a majority of the nodes *voters* to set an item's field by compare-and-set.
 
     It sets the field *name* of *node* to the encoded *value*, provided that decision number *after*
-    (0 for none) is still the field's latest. *lot* is the id by which the voting nodes know the
-    item. The reply is the winning decision (`Stands`).
+    (0 for none) is still the field's latest. *lot* is a random id that ties their signatures to
+    this item. The reply is the winning value with its signatures.
     """
 
     request: int
@@ -249,10 +255,11 @@ class DecideValue:
 @frozen
 class PassOn:
     """
-    A request that a task's voting nodes hand their role over to the nodes *keys*.
+    A request that the nodes *keys* decide from now on who may claim the exclusive task *node*.
 
-    *node* is the task, and *lot* is the id by which *voters* know it. The reply is a certificate
-    that any node can verify, or a `Conflict` while the task is claimed.
+    A majority of *voters*, which decide it now, must sign the handover. *lot* is a random id that
+    ties their signatures to this task. The reply is a certificate that any node can verify, or a
+    `Conflict` while the task is claimed.
     """
 
     request: int
@@ -265,9 +272,10 @@ class PassOn:
 @frozen
 class Stands:
     """
-    The reply to a consensus write of a field: the signed *decision* that is now in force.
+    The reply to a compare-and-set of a field through Raft: the value that is now in force.
 
-    *by* is the node whose write won, or empty if it was this node's.
+    *decision* encodes that value with the signatures of a majority of the Raft group. *by* is the
+    node whose write won, or empty if it was this node's.
     """
 
     decision: bytes
@@ -277,9 +285,10 @@ class Stands:
 @frozen
 class FetchFile:
     """
-    A request to download the file *subject* from peers into the local blob store.
+    A request to download an attached file from peers into the local blob store.
 
-    The nodes *holders* are known to have it; others may, too.
+    *subject* is the opaque id by which peers look the file up. The nodes *holders* are known to
+    have it; others may, too.
     """
 
     request: int
@@ -291,7 +300,12 @@ class FetchFile:
 
 @frozen
 class ReadRemote:
-    """A request to read part of the file *subject* from a peer. The reply is (file size, bytes)."""
+    """
+    A request to read a byte range of an attachment or a task's output from a peer.
+
+    *subject* is the opaque id, never a path, by which the peer looks the file up. The reply is
+    (file size, bytes).
+    """
 
     request: int
     subject: bytes

@@ -108,10 +108,10 @@ class ReplicaPort(Protocol):
         """A counter that increases whenever a log entry or evidence of a fork is stored."""
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return two Merkle roots: one over all permission logs, and one over all data logs."""
+        """Return Merkle roots over all authors' logs: one for permission changes, one for data."""
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return the last entry of each permission log (*lane* 0) or data log (1), by author."""
+        """Return each author's latest permission change (*lane* 0) or data write (1), sorted."""
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
         """
@@ -136,7 +136,7 @@ class ReplicaPort(Protocol):
         """
         Return the signed header at position *seq* of an author's log, or None.
 
-        If the log has forked, the branch chosen as valid is preferred.
+        If the author signed conflicting histories, the one that is accepted as valid is preferred.
         """
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
@@ -146,7 +146,11 @@ class ReplicaPort(Protocol):
         """Return the two conflicting headers that prove that an author's log has forked."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return where an author's log was closed for too many invalid entries; None if open."""
+        """
+        Return the position after which this node refuses an author's log entries, or None.
+
+        That is where the log reached the limit on unauthorized entries.
+        """
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
         """
@@ -156,10 +160,20 @@ class ReplicaPort(Protocol):
         """
 
     def awaits(self, row: FrontierRow) -> bool:
-        """Whether *row* ends the branch chosen as valid in a forked log, but is not stored yet."""
+        """
+        Whether the log entry that a peer advertises in *row* is needed here to resolve a fork.
+
+        It is if its author signed conflicting histories, a member with authority over the author
+        named this entry as the end of the valid one, and it is not stored yet.
+        """
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Allow these requested entries of a forked log to be stored despite its size limit."""
+        """
+        Accept the log entries *ids*, which this node is fetching, even if their log is full.
+
+        Storage is limited for an author that signs conflicting histories, but the entries of the
+        valid history must always fit.
+        """
 
 
 @frozen
