@@ -57,7 +57,7 @@ def confirms_at_once(_original: object) -> object:
 
 
 def grants_root(original: Callable[..., Any]) -> object:
-    """Seeded bug: grant a helping node access to the whole tree instead of one group of tasks."""
+    """Seeded bug: grant an idle node access to the whole tree, not just the tasks it is to run."""
 
     def offer(rights: Any, *args: Any) -> Any:
         grant = original(rights, *args)

@@ -318,7 +318,12 @@ def format_result(result: Result) -> str:
 
 
 def _format_work(result: Result) -> list[str]:
-    """Format how many tasks each simulated region ran for each other, and how long all took."""
+    """
+    Format the tasks done and the total time, for a simulation of several geographic regions.
+
+    Each task is assigned to a region, but idle agents elsewhere may run it. `eu for us-east 5`
+    means that agents in `eu` ran five tasks assigned to `us-east`.
+    """
     took = _seconds(result.makespan_s)
     if result.at_home_s is not None:
         took += f"; without help between regions: {_seconds(result.at_home_s)}"

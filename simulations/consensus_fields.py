@@ -68,7 +68,7 @@ class ConsensusFieldLoad(Watcher):
         self._schedule()
 
     def stop(self) -> None:
-        """Stop proposing new values for the contended fields."""
+        """Stop the simulated hosts from proposing new values for the Raft-replicated fields."""
         self.is_stopped = True
 
     def _schedule(self) -> None:
@@ -103,14 +103,18 @@ class ConsensusFieldLoad(Watcher):
         host.put(DecideValue(request, group.keys, group.lot, node, NS_PLAIN, FIELD, after, value))
 
     def decided_value(self, host: Host, node: WorknodeId) -> str:
-        """Return the latest Raft-decided value of an item's contended field, as *host* knows it."""
+        """
+        Return the latest value that *host* knows Raft to have decided for a test field.
+
+        That is the field `FIELD` of the tree item *node*, which all simulated hosts race to change.
+        """
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
         found = None if level is None else latest_decision(store, node, level, NS_PLAIN, FIELD)
         return INITIAL_VALUE if found is None else str(found.value)
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """Record the outcome of a proposed change, and log the value that Raft decided."""
+        """Record how a host's compare-and-set ended, and publish the value that Raft decided."""
         node, change = self._requests.pop((host.number, reply.request), (WorknodeId(b""), None))
         if change is None:
             return

@@ -52,7 +52,7 @@ class Coverage(Watcher):
 
 
 def key(fault: str, checker: str) -> str:
-    """Return the key under which coverage of a (fault kind, invariant checker) pair is counted."""
+    """Return the key for counting how often an invariant *checker* ran after a kind of *fault*."""
     return f"{fault} × {checker}"
 
 
@@ -67,7 +67,11 @@ def merged(tallies: Iterable[Mapping[str, int]]) -> dict[str, int]:
 def undercovered(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
-    """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""
+    """
+    Return the (fault kind, invariant checker) pairs that were tested fewer than *least* times.
+
+    A pair is tested each time the checker runs after a fault of that kind.
+    """
     names = list(checkers)
     pairs = (key(fault, checker) for fault in faults for checker in names)
     return {pair: tally.get(pair, 0) for pair in pairs if tally.get(pair, 0) < least}

@@ -32,9 +32,11 @@ STEP_US: Final = SECOND_US
 @define(eq=False)
 class DelegationLoad:
     """
-    Runs, on every simulated host, the controller that lets idle nodes help another region.
+    A workload in which idle nodes get permission to run tasks assigned to another data centre.
 
-    The controller issues them temporary grants on a group of tasks that accepts helpers.
+    Each simulated host may at first claim only the tasks of its own data centre (region). Every
+    host runs the production controller that issues idle nodes temporary grants, here on the first
+    host's group of tasks.
     """
 
     world: World

@@ -100,15 +100,21 @@ class Doctor:
 
 
 def _is_write_blocked(store: Store) -> bool:
-    """Whether the node's disk marks it as barred from writing, with no repair started since."""
+    """
+    Whether a node has stopped writing because its copy of its own log is outdated.
+
+    A node that finds this out, as after a restore from a backup, sets a flag in its database, since
+    a new entry could reuse a sequence number. Returns False once a repair of that log has started.
+    """
     return store.meta(META_BLOCKED) is not None and store.meta(META_RECOVER) is None
 
 
 def _is_stuck_waiting(host: Host) -> bool:
     """
-    Whether a repaired node cannot resume writing because it awaits peers that it cannot meet.
+    Whether a node that lost disk data cannot resume writing, as it awaits unreachable peers.
 
-    After a repair, a node waits for every member to report how much of the node's log it stores.
+    To avoid reusing a sequence number in its own log, such a node waits for every member to report
+    how much of that log it stores.
     """
     recovery = host.running.replica.recovery
     if not recovery.is_active or recovery.mode == WAIT_FOR_ONE or host.is_committing:

@@ -44,9 +44,10 @@ HANDOVER_RATE: Final = 0.5
 @define(eq=False)
 class ExclusiveTaskLoad(Watcher):
     """
-    A workload in which one agent per simulated host competes for a few quorum-locked tasks.
+    A workload in which one agent per simulated host competes for a few exclusive tasks.
 
-    It raises `Violation` if two agents ever hold the same task at once.
+    Claiming such a task needs the approval of a majority of designated voting nodes, so that it has
+    one holder even during a partition. Raises `Violation` if two agents ever hold a task at once.
     """
 
     world: World
@@ -110,7 +111,11 @@ class ExclusiveTaskLoad(Watcher):
         return {host.signer.public for host in self.world.hosts if host.is_gone}
 
     def _change_voters(self, host: Host) -> None:
-        """Choose a new random set of nodes to vote on who may claim exclusive tasks."""
+        """
+        Choose a new random set of voters: the nodes whose majority must approve an exclusive claim.
+
+        An ordinary task can be claimed on both sides of a partition; one marked exclusive cannot.
+        """
         present = [host.signer.public for host in self.world.hosts if not host.is_gone]
         keys = sorted(self.random.sample(present, VOTERS))
         root = host.running.replica.store.root
@@ -135,7 +140,11 @@ class ExclusiveTaskLoad(Watcher):
         self.world.submit(host, ReleaseTask(task))
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """Advance an agent on a reply: claim a task once a quorum approves, then start the work."""
+        """
+        Handle a host's reply to its agent: claim a task once the voting nodes have approved.
+
+        When that claim is acknowledged in turn, record the agent as the task's holder.
+        """
         phase, task = self._requests.pop((host.number, reply.request), ("", WorknodeId(b"")))
         if phase == "permit" and isinstance(reply.value, bytes):
             record = host.running.replica.store.worknodes.get(task)

@@ -76,12 +76,16 @@ def membership_request(
 
 
 def swarm_of(host: Host, region: str) -> WorknodeId:
-    """Return the id of the tree item (swarm) that groups the tasks of a simulated region."""
+    """Return the id of the tree item (swarm) that groups the tasks of one geographic *region*."""
     return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
 
 
 def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
-    """Return the writes that create the item (swarm) grouping a simulated region's tasks."""
+    """
+    Return the writes that create a group of tasks (swarm) meant to run in *region*.
+
+    A region is the geographic location of some simulated hosts, such as `eu`.
+    """
     create = Create(host.running.replica.store.root, "swarm", shared_key=region.encode())
     return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 

@@ -61,7 +61,7 @@ FORGED_INCREMENT: Final = 1 << 40
 
 @frozen
 class IntruderOp:
-    """A write by the simulated intruder, its log position, and whether a grant permits it."""
+    """A write by a simulated malicious member, its log position, and whether it is permitted."""
 
     entry: bytes
     index: int
@@ -103,7 +103,12 @@ class Intruder(Watcher):
         self.signer = decoder.scheme.signer(seed_of(self.world.seed, self.name))
 
     def start(self) -> None:
-        """Start the simulated intruder, which first requests a subtree and a grant on it."""
+        """
+        Start a simulated malicious member, which tests that hosts reject unauthorized writes.
+
+        It first obtains legitimate write access to one new subtree, and then also writes outside
+        it.
+        """
         self.world.watch.add(self)
         self._request_admission()
 
@@ -184,7 +189,7 @@ class Intruder(Watcher):
         del self._adds[:-SEEN_MAX]
 
     def _remember(self, node: WorknodeId, parent: WorknodeId) -> None:
-        """Remember a tree item outside the intruder's subtree as a target for illicit writes."""
+        """Remember a tree item that this malicious member may not write to, as a target."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
@@ -209,7 +214,7 @@ class Intruder(Watcher):
         self._schedule()
 
     def _fork(self) -> None:
-        """Fork the intruder's log: send two hosts versions that differ in their last entry."""
+        """Fork this malicious member's log: send two hosts versions with different last entries."""
         first = list(self.log)
         self.log.pop()
         self._sign()
@@ -252,7 +257,7 @@ class Intruder(Watcher):
         return self.random.sample(hosts, min(len(hosts), most or len(hosts)))
 
     def _push(self, host: Host, log: Sequence[Entry]) -> None:
-        """Deliver the intruder's log entries that *host* lacks, as if a peer had sent them."""
+        """Deliver this malicious member's log entries that *host* lacks, as if from a peer."""
         engine = host.running
         ready = sorted(link for link, state in engine.links.items() if state.hello is not None)
         if ready:
@@ -297,9 +302,9 @@ class Intruder(Watcher):
 
     def _steal(self, _refs: list[bytes]) -> Op:
         """
-        Build a forbidden move of another member's tree item into the intruder's own subtree.
+        Build a forbidden move of another member's tree item into this malicious member's subtree.
 
-        The intruder's grant covers the destination but not the source.
+        Its write permission covers the destination but not the source.
         """
         return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.scope, b"m"))
 

@@ -112,9 +112,10 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
 
 def load(path: Path, source: str) -> dict[str, Any]:
     """
-    Load the saved fault coverage counts; start afresh unless they are for this source code.
+    Load the saved counts of how often each invariant checker ran after each kind of fault.
 
-    *source* is the hash of the current source code.
+    Returns empty counts if the file is unreadable, or was not written for *source*, the hash of the
+    current source code.
     """
     try:
         tally: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
@@ -134,7 +135,11 @@ def load(path: Path, source: str) -> dict[str, Any]:
 
 
 def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
-    """Add a simulation run's coverage counts, CPU time and violations to the totals so far."""
+    """
+    Add one simulation run to the totals of faults injected and invariant checks after them.
+
+    Its CPU time and any invariant violations are recorded too.
+    """
     tally["next_seed"] = result.seed + 1
     tally["cpu_s"] = round(tally["cpu_s"] + cpu_s, 2)
     tally["met"] = merged([tally["met"], result.checks])

@@ -50,7 +50,7 @@ BEGIN_S: Final = 30.0
 
 @define(eq=False)
 class RegionalAgent:
-    """A simulated agent in the experiment on sharing work between regions, and its claimed task."""
+    """A simulated agent that prefers its own geographic region's tasks, and its claimed task."""
 
     host: Host
     session: str
@@ -64,7 +64,7 @@ class RegionalAgent:
 @define(eq=False)
 class WorkSharingLoad(Watcher):
     """
-    A workload in which idle agents in one geographic region take on another region's tasks.
+    A workload in which idle agents run tasks that are assigned to another geographic region.
 
     It has a fixed number of agents per simulated host, and of tasks per region.
     """

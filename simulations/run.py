@@ -142,8 +142,8 @@ def attempt(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) 
     Run a simulation, reporting an unexpected exception as a violation instead of raising it.
 
     A crash is then printed with its reproduction command and minimized, and does not stop other
-    runs. If idle regions take on other regions' tasks, the run is repeated without that help, for
-    comparison.
+    runs. If the workload lets idle agents run tasks assigned to other geographic regions, the run
+    is repeated with that turned off, to compare the completion times.
     """
     result = simulate(plan, watchers=watchers, raises=False)
     if not plan.load.regional_agents or plan.load.stays_home or result.violations:
@@ -311,7 +311,8 @@ def is_settled(world: World) -> bool:
     """
     Whether the simulation has converged: all honest hosts are up and store the same log entries.
 
-    They must also report their honest peers as in sync, and have finished any repair.
+    They must also report their honest peers as in sync, and accept writes again after any data
+    loss.
     """
     honest = world.honest
     if not all(host.is_up for host in honest):
@@ -330,10 +331,11 @@ def is_settled(world: World) -> bool:
 
 def _has_blocked_writer(world: World) -> bool:
     """
-    Whether some simulated host still refuses to write although it could finish its repair.
+    Whether some simulated host still refuses writes after losing part of its own log.
 
-    A repaired node waits until every peer has reported how much of the node's log it stores. This
-    is therefore checked only if all hosts are honest, and few enough that every pair connects.
+    Such a host could reuse a sequence number, so it waits until every peer has reported how much of
+    that log it stores. The wait is sure to end only if all hosts are honest and few enough that
+    every pair connects; otherwise this returns False.
     """
     hosts = world.hosts
     if len(hosts) > ALL_PAIRS_MAX or len(world.honest) < len(hosts):

@@ -82,7 +82,7 @@ def _storm(hosts: int, minutes: float) -> Strikes:
 
 
 def _flapping(hosts: int, minutes: float) -> Strikes:
-    """Schedule a flapping connection between two regions, four drifting clocks and two crashes."""
+    """Schedule a flapping link between two data centres, four drifting clocks and two crashes."""
     at_us, for_us = _span(minutes, 0.1, 0.8)
     # Use all hosts: cutting one pair would go unnoticed, since both have other peers.
     strikes = [Strike(at_us, for_us, "flapping", tuple(range(hosts)), 5_000)]

@@ -56,9 +56,10 @@ COLLECT_AFTER: Final = (100_000, 50, 100_000)
 @frozen
 class SharingResult:
     """
-    The result of one simulation in which several regions share one region's tasks.
+    The result of one simulation in which agents in several data centres work off one backlog.
 
-    The CPU time and memory are those of the whole simulation.
+    All tasks are assigned to one data centre (region), and the idle agents of the others claim them
+    too. The CPU time and memory are those of the whole simulation.
     """
 
     nodes: int
@@ -100,7 +101,7 @@ class SharingResult:
 
 
 def region_latency(source: str, target: str, random: Random) -> int:
-    """Draw a message's one-way latency in µs; its mean is the same between any two regions."""
+    """Draw a message's one-way latency in µs; its mean is equal between any two data centres."""
     if source == target:
         return lan(source, target, random)
     return round(LATENCY_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
@@ -113,7 +114,7 @@ def _memory_mb() -> int:
 
 @define
 class ProgressReporter:
-    """Reports the work-sharing experiment's progress, so an interrupted run still gives data."""
+    """Reports how many tasks a simulation has finished, so an interrupted run still gives data."""
 
     load: WorkSharingLoad
     echo: Callable[[str], object] | None
@@ -162,7 +163,7 @@ def check_outcome(world: World, tasks: int) -> None:
 
 
 def settled_world(nodes: int, seed: int) -> World:
-    """Return a simulation of *nodes* hosts, spread over `REGIONS` regions, after they connect."""
+    """Return a simulation of *nodes* connected hosts, spread over `REGIONS` data centres."""
     world = World(seed, latency=region_latency, beat_ms=BEAT_MS)
     is_large = nodes > ALL_PAIRS_MAX
     edges = edges_of(CHOSEN, nodes, seed) if is_large else None
@@ -182,7 +183,7 @@ def share(
     echo: Callable[[str], object] | None = None,
 ) -> SharingResult:
     """
-    Simulate agents in several regions working off tasks that all belong to the first region.
+    Simulate agents in several data centres working off tasks that are all assigned to the first.
 
     Args:
         nodes: The number of machines.
@@ -235,7 +236,7 @@ def share(
 
 
 def series() -> list[SharingResult]:
-    """Run the work-sharing experiment for each point of its chart, printing each result."""
+    """Simulate agents sharing a backlog, for each charted task length and count; print results."""
     found = []
     for work_s in WORK_S:
         for per_agent in TASKS_PER_AGENT:
@@ -252,7 +253,11 @@ def _draw(found: Sequence[SharingResult], path: Path) -> None:
 
 
 def main() -> None:
-    """Run the work-sharing experiment once, or with `--svg` for every point of its chart."""
+    """
+    Measure how fast simulated agents in several data centres finish one shared backlog.
+
+    Runs once, or with `--svg` for every point of a chart.
+    """
     parser = argparse.ArgumentParser(
         description="Measure how fast simulated agents in eight regions finish one region's tasks."
     )

@@ -37,7 +37,7 @@ _AMOUNT_MIN: Final = {"flapping": 1, "restart_loop": 0, "drift": -999_999, "band
 
 @frozen
 class StrikeContext:
-    """The seed, hosts, regions and duration of the simulation that `--strike` options refer to."""
+    """The seed, hosts, geographic regions and duration of the simulation to inject faults into."""
 
     seed: int
     hosts: int
@@ -50,7 +50,7 @@ class StrikeContext:
         return round(self.minutes * 60 * SECOND_US)
 
     def parse_hosts(self, text: str) -> tuple[int, ...]:
-        """Return the hosts named by *text*, a comma-separated list of numbers and regions."""
+        """Return the hosts in *text*: comma-separated host numbers or locations, such as `0,eu`."""
         found: dict[int, None] = {}
         for word in text.split(","):
             if word.isdecimal() and int(word) < self.hosts:

@@ -60,8 +60,9 @@ class Watcher:
         """
         Called when a simulated host's disk has been replaced, before the host restarts.
 
-        With *lost_data*, the new disk is an older copy or only the readable part. Otherwise it has
-        everything, although some log entries may be held back until recovery ends.
+        With *lost_data*, the new disk is an older copy or only the readable part. Otherwise nothing
+        is lost, but a repair may have moved some of the host's own entries out of its log; the host
+        appends them again once it has compared that log with its peers' copies.
         """
 
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:

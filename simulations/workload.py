@@ -120,7 +120,7 @@ class Workload(Watcher):
         self._generator = WriteGenerator(self.random)
 
     def start(self) -> None:
-        """Start the simulated workload: random writes, and any agents, intruders or downloads."""
+        """Start the simulated workload: random writes, and any agents, attackers or downloads."""
         self.world.watch.add(self)
         for number in range(self.load.intruders):
             intruder = Intruder(
@@ -152,7 +152,7 @@ class Workload(Watcher):
             self.schedule(host, LOCAL, self.load.local_per_s)
 
     def stop(self) -> None:
-        """Stop the simulated workload's random writes, agents and intruders."""
+        """Stop the simulated workload's random writes, agents and malicious members (intruders)."""
         self.is_stopped = True
         for intruder in self._intruders:
             intruder.stop()

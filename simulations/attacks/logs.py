@@ -42,7 +42,12 @@ PERMS: Final = permissions.MEMBER & ~permissions.DELEGATE
 
 
 def _create(attacker: Attacker, signer: Signer) -> Op:
-    """Build an operation that creates a new task, and so cannot disturb any acknowledged write."""
+    """
+    Build an operation that creates a new task, as the payload of an attacker's log entry.
+
+    It changes no existing item, so the checkers can still expect the values that honest hosts
+    wrote.
+    """
     parent = root_worknode(attacker.mesh_id)
     key = own_key(signer.public, attacker.random.randbytes(16))
     node = worknode_id(parent, CLASS_OWN, key)
@@ -73,7 +78,7 @@ def _last(log: list[Entry]) -> Entry | None:
 
 
 def _send_branches(attacker: Attacker, branches: tuple[list[Entry], list[Entry]]) -> None:
-    """Send one branch of a forked log to even-numbered hosts, and the other to the rest."""
+    """Send two conflicting versions of a log: one to even-numbered hosts, the other to the rest."""
     for end in attacker.ends:
         branch = branches[end.peer.host % 2]
         attacker.inject(end, Push(tuple(entry.encode() for entry in branch)))

@@ -73,9 +73,9 @@ class HostWrites:
 
     def keep_only(self, kept: HostWrites) -> None:
         """
-        After a disk loses data, mark acknowledged writes that are not in *kept* as possibly lost.
+        After a disk loses data, mark writes confirmed to clients as possibly lost unless in *kept*.
 
-        *kept* has the writes that survive on any disk, including unacknowledged ones.
+        *kept* has the writes that survive on any disk, including those never confirmed.
         """
         for cell in {*self.sums, *kept.sums}:
             low, high = self.lost_sums.get(cell, (0, 0))
@@ -91,7 +91,7 @@ class HostWrites:
 @define(eq=False)
 class Acknowledgements(Watcher):
     """
-    Tracks the writes that simulated hosts have acknowledged, and those still without a reply.
+    Tracks the writes that simulated hosts confirmed to clients, and those still without a reply.
 
     The invariant checkers of a simulation share one instance; see `of`.
     """

@@ -18,8 +18,8 @@ class Checker(Watcher):
     """
     The base class of observers that verify one invariant on the honest hosts of a simulation.
 
-    `checks` counts the checks that could have failed, so a run can report which faults each checker
-    has covered. A checker that checked nothing has proved nothing.
+    `checks` counts the checks that could have failed, so a run can report after which injected
+    faults the invariant was really tested. A checker that checked nothing has proved nothing.
     """
 
     NAME: ClassVar[str] = ""

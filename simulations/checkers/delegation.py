@@ -34,9 +34,10 @@ WAIT_S_MAX: Final = 60.0
 @define(eq=False)
 class DelegatedGrants(Checker):
     """
-    Checks that idle nodes promptly get narrow, temporary grants to run another region's tasks.
+    Checks the grants that let idle nodes run tasks assigned to another geographic region.
 
-    *swarm* is the only group of tasks that accepts such helpers.
+    They must be issued promptly, last at most a day, and carry only the permissions needed to work.
+    They may cover only *swarm*, the one group of tasks that is open to nodes from other regions.
     """
 
     NAME: ClassVar[str] = "helper grants"
@@ -61,24 +62,28 @@ class DelegatedGrants(Checker):
             grant = decode_grant(record.entry.body)
             is_opted_in = [scope.id for scope in grant.scopes] == [self.swarm]
             self.require(
-                host, "issued a grant on tasks that do not accept helpers", that=is_opted_in
+                host, "issued a grant on tasks not open to other regions", that=is_opted_in
             )
             is_narrow = not grant.perms & ~_ALLOWED and grant.exp_ms <= host.now.wall_ms + _DAY_MS
             self.require(
                 host,
-                "issued a helper too many permissions, or for longer than a day",
+                "granted another region's node too many permissions, or for longer than a day",
                 that=is_narrow,
             )
             self.issued[grant.audience] += 1
             count = self.issued[grant.audience]
             self.require(
                 host,
-                f"issued one helper {count} grants, more than the faults explain",
+                f"issued {count} grants to the same idle node, more than the faults explain",
                 that=count <= 1 + self._faults,
             )
 
     def idle(self, host: Host, backlog: Backlog) -> None:
-        """Check that an idle *host* has not waited too long for a grant to run others' tasks."""
+        """
+        Check that an idle *host* has not waited too long for permission to run remote tasks.
+
+        Those are the tasks assigned to another geographic region, which it needs a grant to claim.
+        """
         founder, component, now_s = self.world.hosts[0], components_of(self.world), self.world.now_s
         is_due = (
             host.region != founder.region

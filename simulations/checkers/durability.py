@@ -34,7 +34,12 @@ _CARRIERS: Final = frozenset({TAGS[Push], TAGS[Entries]})
 
 @define
 class _Durable:
-    """How much of a host's own logs is on its disk, and how much is recorded there as sent."""
+    """
+    What a simulated host has committed to disk, and may therefore reveal to peers and clients.
+
+    For each of the two logs that the host writes, `heads` is the last sequence number stored, and
+    `sent` the last one recorded as sent to peers. `cursor` is the number of the last stored event.
+    """
 
     heads: list[int] = field(factory=lambda: [0, 0])
     sent: tuple[int, int] = (0, 0)

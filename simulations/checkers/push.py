@@ -59,7 +59,11 @@ class _Link:
     sent_authors: list[NodeKey] = field(factory=list)
 
     def settle(self, mentioned: Iterable[_Mention]) -> int:
-        """Record that the peer knows of these log entries; return how many were due to it."""
+        """
+        Record that the peer knows of these log entries, so the host need no longer send them.
+
+        Returns the number of logs for which this ends a pending obligation to notify the peer.
+        """
         settled = 0
         for lane, seq in mentioned if self.owed else ():
             debt = self.owed.get(lane)

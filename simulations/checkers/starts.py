@@ -42,7 +42,11 @@ def components_of(world: World) -> dict[int, int]:
 
 @define(eq=False)
 class StartedOnce(Checker):
-    """Checks that simulated agents start each task only once, unless faults explain the repeats."""
+    """
+    Checks that simulated agents start work on each task only once, apart from faults.
+
+    Each injected fault, and each side of a partition beyond two, allows one more start per task.
+    """
 
     NAME: ClassVar[str] = "started once"
 
@@ -79,7 +83,7 @@ class StartedOnce(Checker):
 
 @define(eq=False)
 class FewLostClaims(Checker):
-    """Checks that agents rarely lose a race to claim a task while there are tasks for all."""
+    """Checks that agents rarely lose a race to claim a task while tasks outnumber agents."""
 
     NAME: ClassVar[str] = "few lost claims"
 

@@ -181,7 +181,12 @@ class SameState(_TaskChecker):
 
 @define(eq=False)
 class Reopened(_TaskChecker):
-    """Checks that a completed task is reopened only by a status write whose author saw a result."""
+    """
+    Checks that a completed task is reopened only by someone who knew that it was completed.
+
+    The operation that changes the status must cite the id of one that reported the task's success,
+    so a concurrent status change cannot undo finished work.
+    """
 
     NAME: ClassVar[str] = "reopened knowingly"
 
@@ -226,7 +231,12 @@ class NoStaleCompletion(_TaskChecker):
 
 @define(eq=False)
 class ResultsKept(_TaskChecker):
-    """Checks that each valid successful result of a task is kept, as the winner or a runner-up."""
+    """
+    Checks that no successful result is discarded when several agents finish the same task.
+
+    That can happen after a partition or a reopening. At most one result completes the task, and the
+    others must be kept as alternates. Only results without a matching claim are exempt.
+    """
 
     NAME: ClassVar[str] = "results kept"
 
@@ -242,7 +252,12 @@ class ResultsKept(_TaskChecker):
 
 @define(eq=False)
 class Claimable(_TaskChecker):
-    """Checks that a new claim can acquire any unfinished task, even one that is already held."""
+    """
+    Checks that no unfinished task is stuck: a claim with the next attempt number always wins it.
+
+    Such a claim displaces any current holder at once, as in a takeover after an expired lease. The
+    check applies one to a copy of the task's state.
+    """
 
     NAME: ClassVar[str] = "claimable"
 

@@ -41,7 +41,7 @@ _RowKey: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
 
 @define(eq=False)
 class Acknowledged(Checker):
-    """Checks that every write that a simulated host has acknowledged is on that host's disk."""
+    """Checks that every write that a simulated host confirmed to a client is on its disk."""
 
     NAME: ClassVar[str] = "acknowledged"
 
@@ -248,11 +248,16 @@ class ExactlyOnce(Checker):
                 self.fail(host, f"{what}; expected {sums[cell] + low} to {sums[cell] + high}")
 
     def _may_be_lost(self, number: int) -> bool:
-        """Whether host *number* may have lost acknowledged writes because its log was forked."""
+        """
+        Whether host *number* may have lost writes that it had confirmed to its clients.
+
+        That is so if it was restored from a backup or cloned, and may have signed conflicting log
+        entries.
+        """
         return number in self._acks.restored and not self.world.hosts[number].is_honest
 
     def _is_recovering(self, number: int) -> bool:
-        """Whether host *number* lost disk data, and cannot write until its peers resupply it."""
+        """Whether host *number* lost disk data, and cannot write until peers send its log back."""
         host = self.world.hosts[number]
         return number in self._acks.restored and bool(host.running.replica.writer.blocked)
 

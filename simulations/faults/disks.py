@@ -126,7 +126,7 @@ class Damage:
             world.doctor.start()
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing when this disk damage fault ends: the simulated operator repairs the host."""
+        """Do nothing when this disk damage fault ends: `Doctor` rebuilds the damaged disk later."""
 
 
 @frozen
@@ -202,9 +202,9 @@ class RestoreBackup:
 
 def _may_lose_data(world: World, host: Host) -> bool:
     """
-    Whether *host* can safely lose disk data: no other host is still recovering its own log.
+    Whether a fault may destroy data on *host*: no other host is refetching its own lost log.
 
-    A recovering host might need entries of which this one has the only copy.
+    Such a host might need log entries of which this one has the only copy.
     """
     return all(has_recovered_log(other) for other in world.honest if other is not host)
 

@@ -132,7 +132,7 @@ class OneWayHalves(OneWay):
 
 @frozen
 class PairCut(_Partition):
-    """A partial partition: two hosts or regions cannot reach each other; all others reach both."""
+    """A partial partition that cuts only the link between two hosts or two data centres."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 2))
@@ -160,7 +160,7 @@ class RegionLoss(_Partition):
 
 @frozen
 class Flapping:
-    """A fault that takes the network between two hosts or regions down and up every `amount` ms."""
+    """A fault that toggles the link between two hosts or data centres every `amount` ms."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         period_ms = round(log_uniform(random, *PERIOD_S) * 1000)

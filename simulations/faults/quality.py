@@ -61,7 +61,7 @@ class Degradation:
 
 @frozen
 class SlowLink:
-    """A fault that delays messages between two hosts, or two regions, by `amount` µs."""
+    """A fault that delays messages between two hosts, or two data centres, by `amount` µs."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = round(log_uniform(random, *SLOW_US))

@@ -53,8 +53,8 @@ def link_of(world: World, strike: Strike) -> Pairs:
     """
     Return the (source, target) host pairs of the network link that a scheduled fault affects.
 
-    If the fault's hosts span several regions, one end of the link is those in the first host's
-    region; otherwise it is the first host alone. The fault's remaining hosts are the other end.
+    If the fault's hosts span several geographic regions, one end of the link is those in the first
+    host's region; otherwise it is the first host alone. Its remaining hosts are the other end.
     """
     first = strike.hosts[0]
     region = world.hosts[first].region
@@ -65,10 +65,11 @@ def link_of(world: World, strike: Strike) -> Pairs:
 
 def region_hosts(world: World, strike: Strike) -> tuple[int, ...]:
     """
-    Return the hosts of the geographic region that a scheduled fault's `amount` selects.
+    Return the simulated hosts that an outage of one geographic region affects.
 
-    With only one region, return the fault's own hosts. Faults are drawn before the hosts are
-    created, so they cannot name a region.
+    Faults are drawn before hosts and regions exist, so `strike.amount` is a random number that
+    indexes the sorted region names, modulo their count. If there is only one region, or the amount
+    is `AS_NAMED`, return the hosts that the fault lists.
     """
     regions = sorted({host.region for host in world.hosts})
     if len(regions) < 2 or strike.amount == AS_NAMED:

@@ -44,9 +44,9 @@ def state_bytes(state: State) -> int:
     """
     Return the encoded size of a CRDT set, counter or map in bytes.
 
-    It is an array of members, of (replica, count), or of (key, timestamp, value). As in the types
-    of Enes et al., unused decrements and the replica of a single-writer register are omitted, so
-    that the baseline is no larger than necessary.
+    It is an array of members, of (replica, count), or of (key, timestamp, value). Counters'
+    decrements and the ids of map entries' writers are left out: the benchmark never decrements and
+    has one writer per key, so they would unfairly inflate the published algorithms' traffic.
     """
     match state:
         case GSet(members):

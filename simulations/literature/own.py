@@ -88,7 +88,12 @@ class OwnMetrics:
 
     @property
     def unsigned_bytes(self) -> int:
-        """The bytes sent, excluding log entries' signatures but not their hashes and grants."""
+        """
+        The bytes that all hosts sent, minus the signature of each log entry transmitted.
+
+        Other security overhead still counts, such as hashes and the id of the permission grant
+        under which each entry was written.
+        """
         return self.sent_bytes - SIGNATURE_BYTES * self.entries
 
 
@@ -135,7 +140,7 @@ class _Created(Watcher):
 
 
 def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write, ...]:
-    """Translate one update of the paper's CRDT workload into writes to the tree item *node*."""
+    """Translate one update of a CRDT benchmark workload into writes to the tree item *node*."""
     percentage = percentage_of(workload.name)
     if percentage is not None:
         keys = keys_of(event, percentage)

@@ -287,7 +287,11 @@ def convergence(data: ReportData) -> str:
 
 
 def sharing(runs: Sequence[SharingResult]) -> str:
-    """Chart the completion time and lost claim races when all regions share one region's tasks."""
+    """
+    Chart an experiment in which agents in all data centres run tasks assigned to one of them.
+
+    It shows the time to finish all tasks, and how often an agent lost a race to claim one.
+    """
     figure = Figure(figsize=(WIDTH_IN, 3.4), layout="constrained")
     long, lost = figure.subplots(1, 2)
     for colour, work_s in zip((BLUE, ORANGE), sorted({run.work_s for run in runs}), strict=False):

@@ -135,7 +135,12 @@ def _run(run: ReportData) -> list[str]:
 
 
 def _work(result: ReportData) -> list[str]:
-    """Render tables of how many tasks each region ran for each other, if the run measured that."""
+    """
+    Render tables of completed tasks by the geographic region of the agent and of the task.
+
+    They show how much work idle agents took over from other regions, and the time that it all took.
+    Returns nothing if the simulation did not assign tasks to regions.
+    """
     if not result["worked"]:
         return []
     pairs = {tuple(name.split(" for ")): count for name, count in result["worked"].items()}

@@ -55,7 +55,11 @@ def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
 
 
 def _strike_data(world: World, strike: Strike) -> dict[str, Any]:
-    """Return a scheduled fault as JSON values, with a targeted region resolved to its hosts."""
+    """
+    Return a fault scheduled for injection as JSON values, listing the hosts that it affects.
+
+    For an outage of a whole geographic region, these are all the simulated hosts located there.
+    """
     hosts = region_hosts(world, strike) if strike.kind in REGIONAL else strike.hosts
     return {**attrs.asdict(strike), "hosts": list(hosts)}
 
