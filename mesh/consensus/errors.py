@@ -15,5 +15,5 @@ class NotLeader(Unavailable):
 
     def __init__(self, leader: NodeKey | None) -> None:
         named = f"the leader is {leader.hex()}" if leader else "no leader is known"
-        super().__init__(f"this node is not the Raft leader of the voting nodes: {named}")
+        super().__init__(f"this node is not the leader of its Raft group: {named}")
         self.leader = leader

@@ -65,15 +65,15 @@ _FAST_PATH_VOTERS: Final = 3
 @frozen
 class MeshLog:
     """
-    The lookups that the Raft layer makes in the node's eventually consistent replica.
+    The lookups by which a Raft group checks requests against the node's copy of the shared data.
 
     Attributes:
-        is_over: Whether a claim on a task is known to have ended.
-        may_claim: Whether the node's claim would be valid, and this group votes on that task.
-        may_hand_over: Whether the proposed new voting nodes are those configured for the task.
-        may_change: Whether the node's change would be valid, and this group decides the field.
-        decided: The index of the field's last decision; a maximal value if another group now
-            decides it.
+        is_over: Whether an agent's claim on a task is known to have ended.
+        may_claim: Whether the node may claim the task, and this group is one that assigns it.
+        may_hand_over: Whether the nodes proposed to assign a task are those configured for it.
+        may_change: Whether the node may write the field, and its writes go through this group.
+        decided: The Raft log index of the field's last write; a maximal value if its writes now go
+            through another group.
     """
 
     is_over: Callable[[ExclusiveClaim], bool]
@@ -93,7 +93,7 @@ class Outgoing:
 
 @define
 class _Request:
-    """A request in progress in the Raft group: its outcome, and the voters' signatures on it."""
+    """A request in progress in the Raft group: its result, and the members' signatures on that."""
 
     requester: NodeKey
     number: int
@@ -108,10 +108,10 @@ class _Request:
 @define
 class Group:
     """
-    This node's part in one Raft group that decides task claims and field values.
+    This node's part in one Raft group, which decides who gets a task and what value a field has.
 
-    It runs Raft, applies committed commands, and collects the voting nodes' signatures on each
-    outcome. `log` provides lookups in the eventually consistent replica.
+    It runs Raft, applies committed commands, and collects the members' signatures on each result,
+    as proof for other nodes. `log` provides lookups in the node's copy of the shared data.
     """
 
     signer: Signer
@@ -155,7 +155,7 @@ class Group:
     def on_request(
         self, requester: NodeKey, query: Request, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a request to the Raft group: a task claim, field change or change of voters."""
+        """Handle a request to claim a task, write a field, or let other nodes assign a task."""
         match query:
             case ClaimRequest():
                 return self._request_claim(requester, query, now_ms)
@@ -189,7 +189,7 @@ class Group:
     def _request_handover(
         self, requester: NodeKey, query: HandoverRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Propose to the Raft group that another set of nodes take over voting on a task."""
+        """Propose to the Raft group that another set of nodes decide which agent gets a task."""
         if not self.log.may_hand_over(query):
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
@@ -212,7 +212,11 @@ class Group:
         return [] if self._is_pending(requester, query.number) else None
 
     def _ended_index(self, lot: bytes) -> int:
-        """Return the Raft index of the last claim on the task *lot* if it has ended; else 0."""
+        """
+        Return the Raft log index of a task's last claim if that claim has ended; else 0.
+
+        *lot* is the task's lookup key in the Raft state.
+        """
         known = self.state.holdings.held.get(lot)
         return known.index if known is not None and self.log.is_over(known) else 0
 
@@ -237,7 +241,11 @@ class Group:
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
-        """Yield old field decisions that Raft's state can drop, as the replica now stores them."""
+        """
+        Yield old field values to evict from the Raft state when it is nearly full.
+
+        Only values that have already been copied to the node's ordinary database are chosen.
+        """
         known = self.state.registers.known
         if len(known) < EVICTION_THRESHOLD:
             return
@@ -282,7 +290,7 @@ class Group:
                 return
 
     def on_signature(self, voter: NodeKey, vote: OutcomeSignature) -> list[Effect | Outgoing]:
-        """Record a voter's signature on a Raft entry's outcome; respond once a majority signed."""
+        """Record a Raft member's signature on a request's result; reply once a majority signed."""
         own = None if vote.index in self.requests else self.own_requests.get(vote.index)
         request = own or self.requests.get(vote.index)
         if request is None or request.outcome is None or request.term != vote.term:
@@ -297,7 +305,7 @@ class Group:
     def transfer_leadership(
         self, reachable: Collection[NodeKey], now_ms: int
     ) -> list[Effect | Outgoing]:
-        """If this node is the Raft leader, transfer leadership to a reachable voting node."""
+        """If this node is the Raft leader, transfer leadership to a reachable group member."""
         excluded = {self.signer.public, *self.raft.missing(now_ms)}
         successors = [key for key in self.voters if key in reachable and key not in excluded]
         if not (self.raft.is_leader and successors):
@@ -367,9 +375,10 @@ class Group:
 
     def _sign_speculatively(self, entries: tuple[Entry, ...]) -> list[Outgoing]:
         """
-        Sign the outcomes that new Raft log *entries* will have if they are committed.
+        Sign the result, such as who gets a task, that each new Raft entry will have if committed.
 
-        Signing early lets the leader have a majority of signatures by the time an entry commits.
+        The requester needs a majority's signatures to prove that result to nodes outside the group.
+        Signing early lets the leader have them by the time the entry commits.
         """
         first, leader, own = entries[0].index, self.raft.leader, self.signer.public
         if not self.speculated_index or first != self.speculated_index + 1:

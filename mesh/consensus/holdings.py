@@ -26,11 +26,11 @@ HANDOVERS_MAX: Final = 256
 @frozen
 class ExclusiveClaim:
     """
-    The Raft group's record of which agent has claimed a task.
+    The Raft group's record of which agent has the sole right to work on the task *node*.
 
-    The agent is *session* on the node *holder*. *node* is the task and *lot* its id within the
-    group. *index* is the Raft entry that awarded it, and *number* identifies the agent's latest
-    request.
+    The agent is *session* on the node *holder*, and won at Raft log position *index*. *lot* is the
+    task's lookup key, which differs for each group that arbitrates it. *number* is the serial
+    number of the agent's latest request for the task, used to ignore delayed duplicates.
     """
 
     lot: bytes
@@ -46,10 +46,11 @@ class Claim:
     """
     A Raft command: the agent *session* on the node *holder* asks to claim the task *node*.
 
-    `lot` is the task's id within the Raft group. `over` is the index of an earlier claim that is
-    known to have ended, or 0. With `is_alone`, no other agent on that node has the task or may
-    still get it. If `wants` is false, the command withdraws the timed-out request with this
-    `number`. `ended` lists other tasks whose claims have ended and can be forgotten.
+    `is_alone` asserts that no other agent on that node has or awaits the task, so this claim may
+    replace one recorded for that node. `lot` is the task's lookup key. `over` is the Raft log index
+    of a finished claim that may be replaced, or 0. If `wants` is false, the command withdraws the
+    timed-out request with this `number`. `ended` lists other tasks whose claims have ended and can
+    be forgotten.
     """
 
     lot: bytes
@@ -68,7 +69,8 @@ class Ended:
     """
     A task claim or field value that the Raft group no longer needs to remember.
 
-    *lot* identifies the task or field, and *index* is the Raft entry that decided it.
+    *lot* is the lookup key of the task or field, and *index* is the position of the Raft log entry
+    that granted the claim or set the value.
     """
 
     lot: bytes
@@ -78,9 +80,10 @@ class Ended:
 @frozen
 class HandoverCommand:
     """
-    A Raft command that transfers the vote on one task's claims to the nodes *keys*.
+    A Raft command that makes the nodes *keys* decide from now on which agent gets a task.
 
-    *lot* identifies the task, and *over* is the index of a claim known to have ended, or 0.
+    *lot* is the task's lookup key. The command is refused while an agent has claimed the task,
+    unless *over* is that claim's Raft log index, which asserts that the claim has ended.
     """
 
     lot: bytes
@@ -90,7 +93,11 @@ class HandoverCommand:
 
 @frozen
 class Handover:
-    """A record that the nodes *keys* took over voting on the task *lot* at Raft entry *index*."""
+    """
+    A record that the nodes *keys* now decide which agent gets a task, instead of this Raft group.
+
+    *lot* is the task's lookup key, and *index* is the Raft log position of the change.
+    """
 
     lot: bytes
     index: int
@@ -99,7 +106,11 @@ class Handover:
 
 @define
 class Holdings:
-    """A Raft group's state for tasks: who has claimed each, and which moved to other voters."""
+    """
+    A Raft group's record of which agent has the sole right to work on each task.
+
+    It also lists the tasks for which the group has passed that decision to another set of nodes.
+    """
 
     held: dict[bytes, ExclusiveClaim] = field(factory=dict)
     handovers: dict[bytes, Handover] = field(factory=dict)
@@ -109,10 +120,11 @@ class Holdings:
 
     def hand_over(self, index: int, command: HandoverCommand) -> Handover | ExclusiveClaim | None:
         """
-        Transfer the vote on a task's claims to another set of nodes.
+        Make another set of nodes responsible for deciding which agent gets a task.
 
-        Returns the transfer, or the claim that prevents it, or None if the limit on transfers is
-        reached.
+        This is refused while an agent still has the task, or the new nodes could give it to a
+        second one. Returns the record of the transfer, or that agent's claim if refused, or None if
+        the limit on transfers is reached.
         """
         lot = command.lot
         if lot in self.handovers:
@@ -127,7 +139,12 @@ class Holdings:
         return self.handovers[lot]
 
     def apply(self, index: int, claim: Claim) -> ExclusiveClaim | None:
-        """Apply the claim command at Raft entry *index*; return the task's claim, if it has one."""
+        """
+        Apply an agent's request to take or give up a task, found at Raft log position *index*.
+
+        Returns the record of the agent that now has the task. Returns None if the request was a
+        withdrawal or outdated, or if too many tasks are claimed.
+        """
         for ended in claim.ended:
             if ended.lot in self.held and self.held[ended.lot].index == ended.index:
                 del self.held[ended.lot]
@@ -170,7 +187,7 @@ class Holdings:
 
 
 def command_of(claim: Claim | HandoverCommand) -> bytes:
-    """Serialize a task claim or a change of voting nodes as a command for the Raft log."""
+    """Serialize a Raft command that claims a task or lets other nodes decide who may claim it."""
     return encode(write(claim))
 
 

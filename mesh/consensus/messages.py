@@ -36,10 +36,10 @@ class ClaimRequest:
 @frozen
 class ChangeRequest:
     """
-    A request to the Raft group to set the field *name* of the item *node* to *value*.
+    A request to the Raft group to set the field *name* of the tree item *node* to *value*.
 
-    It is a compare-and-set: *after* is the index of the field's last decision that the sender has
-    seen, or 0. *is_retry* marks a repeat of an unanswered request.
+    It is a compare-and-set, which succeeds only if the field was last written at Raft log position
+    *after* (0 for never). *is_retry* marks a repeat of an unanswered request.
     """
 
     number: int
@@ -54,7 +54,7 @@ class ChangeRequest:
 
 @frozen
 class HandoverRequest:
-    """A request that the Raft group transfer the vote on the task *node* to the nodes *keys*."""
+    """A request that a Raft group let the nodes *keys* decide which agent gets the task *node*."""
 
     number: int
     lot: bytes
@@ -65,12 +65,12 @@ class HandoverRequest:
 @frozen
 class Response:
     """
-    The Raft group's response to a request: a quorum certificate, a refusal or a redirect.
+    A Raft group's response to a request to claim a task or write a field.
 
-    For a task, *permit* is the certificate, or the signed transfer if other nodes now vote on it;
-    *holder* is the node that has already claimed it. For a field, *permit* is the current signed
-    value, and *holder* is its author if the change was not made. If both are empty, retry the
-    request, at *leader* if known.
+    For a task, *permit* is a majority-signed proof that the requester got it, or that other nodes
+    now decide who gets it; on refusal, *holder* is the node that has it. For a field, *permit* is
+    the signed current value, and *holder* is its writer if the request lost. If both are empty,
+    retry, at *leader* if known.
     """
 
     number: int
@@ -81,7 +81,11 @@ class Response:
 
 @frozen
 class OutcomeSignature:
-    """A voting node's signature on the outcome of Raft entry *index*, as stored in *term*."""
+    """
+    A Raft member's signature on the result of the command at log position *index* in *term*.
+
+    A majority of these proves the result, such as who got a task, to nodes outside the group.
+    """
 
     index: int
     term: int
@@ -95,7 +99,7 @@ class Suspend:
 
 @frozen
 class Forwarded:
-    """A consensus message relayed by a voting node because *origin* and *to* are not connected."""
+    """A message that a Raft group's member relays because *origin* and *to* are not connected."""
 
     origin: NodeKey
     to: NodeKey

@@ -199,7 +199,7 @@ class Raft:
         leader_state = self._require_leadership()
         if to == self._own or to not in self.voters:
             raise UsageError(
-                f"cannot transfer Raft leadership: {to.hex()} is not one of the other voters"
+                f"cannot transfer Raft leadership: {to.hex()} is not another member of the group"
             )
         self._transfer = to, now_ms + ELECTION_MS_MAX
         self._advance(leader_state)

@@ -47,7 +47,11 @@ class ChangeId:
 
 @frozen
 class Register:
-    """A field's value in the Raft state, set by *author*'s request *ask* at Raft entry *index*."""
+    """
+    A field's value in the Raft state, written by the node *author* at Raft log position *index*.
+
+    *ask* is the write request, which contains the value.
+    """
 
     index: int
     author: NodeKey
@@ -65,9 +69,10 @@ class Change:
     """
     A Raft command: a compare-and-set of a tree item's field, requested by the node *author*.
 
-    `is_last` means that, as far as the proposer knows, the author has seen the field's latest
-    decision in the replica. `ended` lists fields whose decisions the replica now stores, so that
-    the Raft state can drop them.
+    Raft keeps only recent values; all are also copied to every node's database. For a field that
+    Raft has forgotten, `is_last` replaces the comparison: the leader's database shows that the
+    author saw the latest value. `ended` lists values that are already copied, so Raft can drop
+    them.
     """
 
     author: NodeKey
@@ -98,10 +103,10 @@ class Outcome:
 @define
 class Registers:
     """
-    The field values that one Raft group has decided, most recently changed last.
+    The field values that one Raft group has agreed on, most recently changed last.
 
-    For `evicted` fields only the index of the last decision is kept; the value is in the eventually
-    consistent replica.
+    For `evicted` fields only the Raft log index of the last write is kept; the value is in the
+    node's eventually consistent database.
     """
 
     known: dict[bytes, Register] = field(factory=dict)
@@ -109,9 +114,10 @@ class Registers:
 
     def apply(self, index: int, change: Change) -> Outcome | None:
         """
-        Apply the compare-and-set at Raft entry *index*, and return its result.
+        Apply the compare-and-set at Raft log position *index*, and return its result.
 
-        Returns None if the field's state does not fit, or if the result cannot be determined.
+        Returns None if the table of fields is full, or if the result is unknown because the field's
+        value or the record of an earlier try has been evicted.
         """
         for item in change.ended:
             if item.lot in self.known and self.known[item.lot].index == item.index:
@@ -144,7 +150,7 @@ class Registers:
         return Outcome(register, is_applied=True)
 
     def copy(self) -> Registers:
-        """Return a copy of the decided field values that can be changed independently."""
+        """Return an independent copy of this table of field values agreed through Raft."""
         return Registers(dict(self.known), dict(self.evicted))
 
     @staticmethod

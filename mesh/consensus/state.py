@@ -53,10 +53,11 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 @frozen
 class Certifiable:
     """
-    The outcome of a Raft command, which each voting node signs.
+    The result of a Raft command, for the group's members to sign as proof for other nodes.
 
-    *signed* is the bytes to sign, and *permit* builds a quorum certificate from a majority's
-    signatures. *holder* is the node whose write won, if the requester's did not.
+    *signed* is the bytes to sign. *permit* combines a majority's signatures into a certificate that
+    shows who got a task, who now assigns it, or what value a field has. If a compare-and-set of a
+    field lost to another write, *holder* is the node that made that write.
     """
 
     signed: bytes
@@ -98,7 +99,7 @@ def requester_of(command: bytes) -> tuple[NodeKey, int]:
 
 @define
 class State:
-    """A Raft group's replicated state machine: the claims on tasks and the decided field values."""
+    """A Raft group's replicated state: which agent has each task, and the agreed field values."""
 
     holdings: Holdings = field(factory=Holdings)
     registers: Registers = field(factory=Registers)
@@ -186,7 +187,7 @@ class State:
 
 
 def _handover_outcome(handover: Handover) -> Certifiable:
-    """Return what the voting nodes sign to certify that other nodes now vote on a task."""
+    """Return the statement that a Raft group signs to let other nodes decide who gets a task."""
     index, keys = handover.index, handover.keys
     return Certifiable(
         succession_statement(handover.lot, index, keys),

@@ -35,7 +35,7 @@ def check(message: RaftMessage, log: Log, term: int) -> None:
     elif isinstance(message, Install):
         if message.snapshot.voters != log.voters:
             raise ProtocolViolation(
-                "the peer sent a Raft snapshot of other voters than this group's"
+                "the peer sent a Raft snapshot whose member list differs from this group's"
             )
         if message.offset + len(message.snapshot.state) > STATE_BYTES_MAX:
             raise ProtocolViolation(

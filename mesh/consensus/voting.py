@@ -88,10 +88,10 @@ def abstains(meta: Meta, key: NodeKey) -> bool:
 @define
 class Router:
     """
-    Routes consensus requests and responses between nodes that are not directly connected.
+    Routes requests to a Raft group, and its responses, between nodes that are not connected.
 
     In a large network the Raft leader cannot stay connected to every requester. A node therefore
-    asks through any connected voting node, which forwards the message exactly one hop.
+    asks through any connected member of the group, which forwards the message exactly one hop.
     """
 
     own: NodeKey
@@ -101,7 +101,12 @@ class Router:
     def route(
         self, voters: tuple[NodeKey, ...], to: NodeKey, message: VoterMessage
     ) -> tuple[NodeKey, VoterMessage]:
-        """Choose where to send a message: *to* if connected, else a voting node that relays it."""
+        """
+        Return the next hop for a message to the node *to*, and the message to send there.
+
+        If *to* is not connected, a request or response is wrapped for relaying by a connected
+        member of the Raft group *voters*.
+        """
         neighbours = self.links.values()
         if to in neighbours or not isinstance(message, Request | Response):
             return to, message
@@ -134,9 +139,11 @@ class Router:
 @define
 class _Request:
     """
-    A pending request from this node to a Raft group, with its deadline and retry state.
+    This node's unanswered request to a Raft group, such as for a task, with its retry state.
 
-    If `item` is None, the request has timed out and is being withdrawn.
+    `item` is the local caller's original request. It becomes None when a task claim times out: the
+    node then asks the group to cancel the claim, so that the task is not reserved for an agent that
+    has given up.
     """
 
     voters: tuple[NodeKey, ...]
@@ -151,7 +158,11 @@ class _Request:
 
 @define
 class Voting:
-    """Runs the Raft groups in which this node votes, and sends its requests to any group."""
+    """
+    Runs the Raft groups that this node belongs to, and sends its requests to any group.
+
+    The groups decide which agent gets a task, and the values of strongly consistent fields.
+    """
 
     signer: Signer
     log: MeshLog
@@ -286,7 +297,7 @@ class Voting:
         return group.on_raft_message(sender, message, now.mono_ms)
 
     def _wake(self, voters: tuple[NodeKey, ...], now: Now) -> Group | None:
-        """Load an idle Raft group from disk. Return None if this node may not vote in it."""
+        """Load an idle Raft group from disk. Return None if this node may not take part in it."""
         if self.signer.public not in voters or abstains(self.meta, self.signer.public):
             return None
         if voters not in self.storage and len(self.storage) >= GROUPS_MAX:
@@ -315,13 +326,13 @@ class Voting:
 
     def decide(self, item: DecisionInput, now: Now) -> list[Effect]:
         """
-        Ask a Raft group to decide a task claim, a field change or a change of voters.
+        Ask a Raft group to grant a task, write a field, or let other nodes assign a task.
 
-        The caller later gets a `Reply` with the signed outcome or an error.
+        The caller later gets a `Reply` with the result, signed by a majority, or an error.
         """
         if len(self.requests) >= REQUESTS_MAX:
             error = Unavailable(
-                f"this node is already waiting for {REQUESTS_MAX} majority votes, its limit",
+                f"{REQUESTS_MAX} task claims or writes already await a majority vote, the limit",
                 hint="try again in a second",
             )
             return [Reply(item.request, error=error)]
@@ -398,7 +409,7 @@ class Voting:
         return {self.signer.public, *self.links.values()}
 
     def _address_request(self, voter: NodeKey, request: _Request, now: Now) -> Outgoing:
-        """Address a pending request to the voting node *voter*, and schedule its next retry."""
+        """Address a pending task claim or write to the Raft member *voter*; schedule a retry."""
         request.retry_ms = now.mono_ms + (WITHDRAWAL_RETRY_MS if request.item is None else RETRY_MS)
         if isinstance(request.message, ChangeRequest) and request.tries:
             request.message = evolve(request.message, is_retry=True)
@@ -409,10 +420,9 @@ class Voting:
 
     def _due_requests(self, now: Now) -> list[tuple[_Request, Outgoing]]:
         """
-        Return the consensus requests that are due to be sent or resent, with their recipients.
+        Return the requests to Raft groups that are due to be sent or resent, with their recipients.
 
-        The first try goes to the last known Raft leader, and retries go to each voting node in
-        turn.
+        The first try goes to the last known leader, and retries go to each group member in turn.
         """
         due, reachable = [], self._reachable()
         for request in self.requests.values():
@@ -486,17 +496,18 @@ class Voting:
 
 
 def _timeout_error(request: _Request) -> MeshError:
-    """Return the error for a request that no majority of the voting nodes answered in time."""
+    """Return the error for a request that no majority of the Raft group answered in time."""
     if isinstance(request.message, ChangeRequest) and request.unanswered:
         return Unknown(
-            "no majority of the voters (the nodes that decide this) responded within a second; "
-            "the change may still be made",
+            "no majority of the voters (the nodes that must approve this write) responded within "
+            "a second; the change may still be made",
             hint=(
                 "repeat the command to be sure; `mesh voters list` shows which voters are reachable"
             ),
         )
     return Unavailable(
-        "no majority of the voters (the nodes that decide this) responded within a second",
+        "no majority of the voters (the nodes that must approve this task claim or change) "
+        "responded within a second",
         hint=(
             "`mesh voters list` shows which are reachable; operations that need no vote still work"
         ),

@@ -405,7 +405,7 @@ class Engine:
     def _disconnect_former_members(
         self, settled: Collection[tuple[NodeKey, int]], now: Now
     ) -> list[Effect]:
-        """Disconnect peers that are no longer members after a revocation, expiry or log fork."""
+        """Disconnect peers whose membership was revoked, has expired or has turned out invalid."""
         effects: list[Effect] = []
         for link, reason in peer_exchange.former_members(self.links, self.replica, settled, now):
             effects += self._refuse(link, GoodbyeCode.NOT_A_MEMBER, reason)
@@ -419,7 +419,11 @@ class Engine:
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
 
     def _mark_sent(self) -> list[Effect]:
-        """Store how far this node's own logs may have reached peers, before sending any entry."""
+        """
+        Store the latest position of the logs that this node writes, before sending them to a peer.
+
+        This records which of its entries other nodes may already have.
+        """
         heads = self.replica.port.own_heads(self.replica.author)
         if heads == self.sent or not any(state.hello for state in self.links.values()):
             return []

@@ -145,7 +145,11 @@ class RemotePeer:
 
 @frozen
 class Evidence:
-    """A peer's verified chain of grants: its membership grant, and any invitation that it used."""
+    """
+    The verified chain of signed permissions (grants) by which a peer proves its membership.
+
+    It singles out the peer's own grant, and that of the invitation that it joined with, if any.
+    """
 
     entries: tuple[Entry, ...]
     member: Entry | None
@@ -192,9 +196,10 @@ def build_hello(
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
     """
-    Return the signed log entries that prove this node's membership, for its handshake.
+    Return the signed grants, from the founder's down to this node's, that prove its membership.
 
-    They come from the node's log, or from its invitation ticket if it has not synced yet.
+    They are sent to peers on connecting. They come from the replicated log, or from the node's
+    invitation ticket if it has not synced yet.
     """
     stored = replica.own_chain()
     if stored:
@@ -212,7 +217,12 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 
 def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
-    """Return another proof of this node's membership that fits in the handshake message."""
+    """
+    Return a chain of signed grants that proves this node's membership and fits in a handshake.
+
+    It is used when the usual chain is too large: a node that was admitted more than once has
+    several. The result is empty if none fits.
+    """
     leaves = replica.writer.session_grants.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
@@ -252,9 +262,9 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
 
 def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
-    Whether the node *key* is a root key or has an unexpired, unrevoked membership grant.
+    Whether the node *key* belongs to the mesh, as its owner or by an unexpired, unrevoked grant.
 
-    An invitation ticket's own key is not a member: it can only admit one.
+    The key inside an invitation ticket is not a member: it can only admit one.
     """
     ledger = replica.entry_store.ledger
     return ledger.is_current_root(key) or ledger.member_until(key) > now.wall_ms
@@ -262,11 +272,11 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
 
 def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     """
-    Check the latest entries of this node's own logs that a connecting peer says it has.
+    Check a connecting peer's report of the latest log entries that it has from this node.
 
     Raises:
-        Refused: The peer has more of these logs than this node, as after a restore from backup,
-            or reports an entry that this node did not sign.
+        Refused: The peer has more of this node's entries than the node itself, as after a restore
+            from backup, or reports an entry that this node did not sign.
     """
     violation = replica.check_heads(hello.your_heads, key)
     if violation == RESTORED:
@@ -402,7 +412,12 @@ def _check_ticket_use(
 
 
 def _is_pinned(evidence: Evidence) -> bool:
-    """Whether a peer's grants end with the inviter's signed confirmation that it joined."""
+    """
+    Whether the last of a peer's credentials is its inviter's signed confirmation that it joined.
+
+    Such a confirmation (a pin) shows which node used the invitation, so the peer is accepted even
+    after the invitation has expired.
+    """
     last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None

@@ -45,7 +45,7 @@ from mesh.worknode.voters import nearest_voters
 @frozen
 class Machines:
     """
-    The node's auxiliary peer protocols: heartbeats, voting, file transfer, bootstrap, etc.
+    The node's peer protocols besides log replication: heartbeats, Raft, file transfer, etc.
 
     `all` lists their state machines in the order in which they are notified.
     """
@@ -61,7 +61,7 @@ class Machines:
     def of(
         cls, replica: Replica, reader: LogReader, membership: Membership, config: EngineConfig
     ) -> Machines:
-        """Create one node's state machines for heartbeats, voting, file transfer and the like."""
+        """Create one node's state machines for heartbeats, Raft, file transfer and the like."""
         beats = Beats(
             mesh_id=replica.mesh_id,
             signer=replica.signer,
@@ -119,7 +119,7 @@ class Machines:
     def handle_local(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
-        """Route a local request to the protocol that serves it, such as voting or file transfer."""
+        """Route a local request to the protocol that serves it, such as Raft or file transfer."""
         if isinstance(item, FileInput):
             return self.files.local(item, now)
         match item:
@@ -143,7 +143,7 @@ class Machines:
             machine.closed(link)
 
     def handles(self, message: object) -> bool:
-        """Whether a peer's message is for one of these protocols, such as heartbeats or voting."""
+        """Whether a peer's message is for one of these protocols, such as heartbeats or Raft."""
         return any(isinstance(message, machine.message_types) for machine in self.all)
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
@@ -178,7 +178,11 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
 
 
 def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
-    """Whether *author* is allowed to claim the task, and the request has its right voting id."""
+    """
+    Whether the node *author* has permission to claim a task, and asks the right Raft group.
+
+    The request must name one of the groups that decide, or once decided, which agent gets the task.
+    """
     claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
     return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
 
@@ -190,9 +194,10 @@ def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> b
 
 def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
     """
-    Whether a request to change a task's voting nodes names those now configured for it.
+    Whether to accept a request that other nodes decide from now on which agent gets a task.
 
-    The request must also carry the id by which the voting nodes know that task.
+    The proposed nodes must be those now configured for the task, and the request must name a Raft
+    group that has, or once had, that role.
     """
     try:
         read_voters(request.keys)
@@ -206,7 +211,12 @@ def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
 
 
 def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
-    """Whether the requested Raft group decides this field, and *author* is allowed to write it."""
+    """
+    Whether the node *author* may make this write to a tree item's strongly consistent field.
+
+    It needs write permission, and must name the Raft group configured to approve the field's
+    writes.
+    """
     try:
         check_change(request)
     except FormError:
@@ -223,9 +233,10 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
 
 def _decided(replica: Replica, request: ChangeRequest) -> int:
     """
-    Return the Raft index of a field's last consensus decision that the replica has.
+    Return the Raft log index of the latest write to a field that has reached this replica.
 
-    Returns `INT_MAX` if the field is no longer decided by the requested group of voting nodes.
+    Returns `INT_MAX` if writes to the field no longer go through the Raft group that *request*
+    names.
     """
     store, name = replica.store, request.name.decode()
     level = level_of(store, request.node, name)

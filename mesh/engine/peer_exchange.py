@@ -166,9 +166,9 @@ def former_members(
     """
     Return the connections whose peer is no longer a member, sorted, each with the reason.
 
-    Grants expire without notice, so each connection is checked every `REPAIR_INTERVAL_MS`. All are
-    checked at once after a revocation, or when *settled* (the logs whose fork was just resolved)
-    includes a permission log.
+    Membership expires without notice, so each connection is checked periodically. All are checked
+    at once after a revocation, or if *settled* includes a log of permission grants. *settled* lists
+    logs in which one of two conflicting histories was just chosen, which voids grants in the other.
     """
     check_all = replica.entry_store.take_revocation_flag() or any(
         lane == LANE_AUTHORITY for _, lane in settled

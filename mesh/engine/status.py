@@ -237,7 +237,9 @@ def _median(values: list[int]) -> int | None:
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
     """
-    Describe an author's forked log for the status report: where, and how much is invalid.
+    Describe, for the status report, a log whose author signed two entries at one position.
+
+    The result gives that position, and how many entries are invalid from there on.
 
     Cost: O(entries after the fork).
     """

@@ -32,7 +32,7 @@ class ForkFound:
 @frozen
 class SearchFailed:
     """
-    The failure of a search through a peer's copy of a log, for a fork or a forked branch.
+    The failure of a search through a peer's copy of a log for entries that conflict with ours.
 
     Either the peer's copy has changed since the search began, or the peer did not cooperate.
     """
@@ -78,11 +78,11 @@ class Bisection:
         local_header: Callable[[int], SignedHeader | None],
     ) -> ForkFound | SearchFailed | None:
         """
-        Narrow the search for a fork in a log, using the entry headers that the peer returned.
+        Narrow the search for where two copies of a log diverge, using entry headers from the peer.
 
-        Return the fork or the failure, or None if another request is needed. A lying peer can only
-        end the search or prolong it to its step limit, because proving a fork takes two signatures
-        by the log's author.
+        Return the two conflicting headers or the failure, or None if another request is needed. A
+        lying peer can only end the search or prolong it to its step limit, because proving a
+        conflict takes two signatures by the log's author.
         """
         lane, author = self.key
         if len(headers) != len(self.requested):

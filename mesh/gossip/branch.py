@@ -26,12 +26,12 @@ from mesh.gossip.ranges import LaneKey
 @define
 class BranchFetch:
     """
-    The download from one peer of the branch that was chosen to resolve a fork in a log.
+    The download from one peer of the history declared valid for a log with conflicting entries.
 
-    It walks the entry headers from the branch's tip back to an entry that is stored locally, and is
-    abandoned if that is incomplete at *until_ms*. Only the oldest `BRANCH_IDS_MAX` entry ids are
-    kept; once those entries are stored, the walk restarts from the tip. These limits are needed
-    because a malicious author can sign a branch of any length.
+    It walks the entry headers from that branch's newest entry back to one that is stored locally,
+    and is abandoned if that is incomplete at *until_ms*. Only the oldest `BRANCH_IDS_MAX` entry ids
+    are kept; once those entries are stored, the walk restarts. These limits are needed because a
+    malicious author can sign a branch of any length.
     """
 
     key: LaneKey
@@ -52,7 +52,7 @@ class BranchFetch:
         self._next = self.tip
 
     def next_request(self, request: int) -> tuple[int, ...]:
-        """Choose the log positions of the next headers to request, moving back from the tip."""
+        """Choose the log positions whose entry headers to ask the peer for next, newest first."""
         top = self.seq - self.depth
         self.requested = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request
@@ -84,9 +84,10 @@ class BranchFetch:
 
     def missing(self, is_stored: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
         """
-        Return the ids of the next entries of a forked log's branch to request, oldest first.
+        Return the ids of the next log entries to request from the peer, oldest first.
 
-        Ids of entries that have been stored in the meantime are dropped.
+        They belong to the history being downloaded. Ids of entries that have been stored in the
+        meantime are dropped.
         """
         while self.ids and is_stored(self.seq - self.depth + 1, self.ids[-1]):
             self.ids.pop()

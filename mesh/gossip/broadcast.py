@@ -298,10 +298,10 @@ class Broadcast:
 
     def _link_to_prune(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
         """
-        Choose which of two peers that sent the same log entry should stop pushing its author's.
+        Choose which of two peers that sent the same entry should stop pushing its author's log.
 
         Return that peer's connection id, or None to keep both. A direct connection to the author is
-        preferred, and otherwise the connection that delivered first.
+        kept in preference, and otherwise the connection that delivered first.
         """
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None

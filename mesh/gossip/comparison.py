@@ -193,9 +193,10 @@ class Comparison:
         self, session: Session, rows: Iterable[FrontierRow], now: Now
     ) -> list[Effect]:
         """
-        Compare a peer's log heads with the local ones, and queue missing entries for fetching.
+        Compare a peer's latest position in each log with ours, and queue missing entries to fetch.
 
-        Return messages with any evidence of forked logs that the peer lacks.
+        Return messages with any evidence, new to the peer, that an author signed conflicting
+        entries.
         """
         effects: list[Effect] = []
         trusted = now.mono_ms >= session.backoff_until_ms

@@ -139,10 +139,11 @@ class RowMerge:
 
     def messages(self, rows: Rows, offered: Sequence[FrontierRow]) -> Iterator[Rows]:
         """
-        Yield the messages that report to a peer the heads of logs in which it lacks something.
+        Yield this node's reply to one message of a peer's list of how far it has each author's log.
 
-        *rows* is the peer's message being answered. If it is the peer's last, the final message
-        yielded is marked as the end of the response.
+        *rows* is that message, and *offered* is the local position of each log in which this node
+        has something that the peer lacks. If *rows* ends the peer's list, the reply is marked as
+        ended too.
         """
         if not offered and not rows.last:
             return

@@ -52,9 +52,9 @@ class Hello:
     """
     The first message that each side sends on a peer connection, describing itself.
 
-    `your_heads` reports the latest entry that the sender has of each of the receiver's own two logs
-    (authority and data), as headers signed by the receiver. `ext` contains extension (key, value)
-    pairs sorted by key; unknown keys are ignored.
+    Each node writes two logs, one of permissions and one of data. `your_heads` reports the latest
+    entry that the sender has of each of the receiver's, as headers signed by the receiver. `ext`
+    contains extension (key, value) pairs sorted by key; unknown keys are ignored.
     """
 
     proto_min: int
@@ -171,7 +171,7 @@ class Entries:
 
 @frozen
 class GetById:
-    """A request for log entries by id, even if they are on another branch of a forked log."""
+    """A request for log entries by id, even if they conflict with others by the same author."""
 
     request: int
     ids: tuple[bytes, ...]
@@ -223,8 +223,8 @@ class HaveItem:
     """
     One item of an announcement: the sender has an author's log up to sequence number *seq*.
 
-    *number* is the author's short alias on this connection, and *hops* is the sender's distance
-    from the author in the broadcast tree.
+    *number* abbreviates the author's public key on this connection, and *hops* is the sender's
+    distance from the author in the broadcast tree.
     """
 
     number: int

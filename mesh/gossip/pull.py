@@ -24,7 +24,11 @@ from mesh.gossip.session import Session, Window
 
 
 class Pull:
-    """The part of anti-entropy that fetches missing entries, each log from one peer at a time."""
+    """
+    The part of anti-entropy that fetches missing log entries, asking one peer for each log.
+
+    Another peer is asked for the same log only after that request has ended or timed out.
+    """
 
     __slots__ = ("_encode", "_in_flight", "_replica")
 
@@ -154,9 +158,9 @@ class Pull:
 
     def on_fork_proved(self, session: Session, key: LaneKey) -> None:
         """
-        Stop requesting ranges of a log from a peer beyond the point where it provably forked.
+        Stop requesting a log from a peer past the position where its author signed two entries.
 
-        The branch chosen to resolve the fork is fetched separately, by entry id.
+        Of the two histories that follow, the one declared valid is fetched separately, by entry id.
         """
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
@@ -171,10 +175,11 @@ class Pull:
         self, session: Session, message: Headers, now: Now
     ) -> tuple[list[Effect], ForkFound | None]:
         """
-        Continue a search through a forked log with the entry headers that the peer returned.
+        Use the entry headers that a peer returned to continue a search through a forked log.
 
-        The search is either for the point of the fork, or for the entries of the branch chosen to
-        resolve it. Return the effects to run, and the evidence of the fork if it was just found.
+        A log forks when its author signs two entries at one position. The search is either for that
+        position, or for the entries of the branch that an authorized member has since declared
+        valid. Return the effects to run, and the evidence of the fork if it was just found.
         """
         branch = session.branch
         if branch is not None and branch.request == message.request:
@@ -225,7 +230,12 @@ class Pull:
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
-        """Request missing entries of the branch chosen to resolve a log's fork, oldest first."""
+        """
+        Request the missing entries of a log's valid branch from a peer, oldest first.
+
+        A log has branches if its author signed conflicting entries; an authorized member then
+        declares one of them valid.
+        """
         lane, author = branch.key
         ids = branch.missing(lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id))
         if not ids:
@@ -239,7 +249,7 @@ class Pull:
         self, session: Session, message: Entries, now: Now
     ) -> list[Effect] | None:
         """
-        Continue downloading a branch of a forked log after the peer has sent some of its entries.
+        Continue downloading one of a log's conflicting histories after a peer sent some entries.
 
         Return the effects to run, or None if the message is not a response to that download.
         """

@@ -29,7 +29,7 @@ Fields: TypeAlias = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
-    """Return the highest sequence number allowed in a permission log (*lane* 0) or data log (1)."""
+    """Return the highest sequence number allowed in a log of grants (*lane* 0) or of data (1)."""
     return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
 
 

@@ -94,7 +94,7 @@ class Wants:
         self.free_ms = 0
 
     def advanced(self, key: LaneKey) -> None:
-        """Record that a request to the peer added new entries to the log *key*."""
+        """Record that asking the peer for the log *key* yielded new entries for the local copy."""
         self._has_advanced = True
         self._stalled.discard(key)
 
@@ -104,16 +104,16 @@ class Wants:
             self._targets[key] = min(target, self._targets[key])
 
     def stall(self, key: LaneKey) -> None:
-        """Record that a request to the peer added no entries to a log, and skip it for now."""
+        """Record that asking the peer for a log yielded no usable entries, and skip it for now."""
         if key in self._targets:
             self._stalled.add(key)
 
     def next_pass(self) -> bool:
         """
-        Allow another try for logs whose requests added no entries, and return whether allowed.
+        Make the logs for which a peer sent no usable entries eligible to be requested again.
 
-        They are retried only if other logs have gained entries since, and a limited number of
-        times.
+        Return whether a retry is allowed: only if fetching other logs has made progress since the
+        last retry, and only a limited number of times.
         """
         if not self._has_advanced or self._passes >= PASSES_MAX:
             return False

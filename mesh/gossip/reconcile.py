@@ -66,8 +66,8 @@ class Outcome:
     """
     The result of handling an anti-entropy message from a peer.
 
-    It has the effects to run, received log entries to pass to the replica, and evidence of forked
-    logs whose signatures the caller must verify.
+    It has the effects to run, received log entries to pass to the replica, and evidence that an
+    author signed conflicting entries (forks), whose signatures the caller must verify.
     """
 
     effects: list[Effect]
@@ -266,9 +266,9 @@ class Reconcile:
         mismatches: Sequence[tuple[LaneKey, int]] = (),
     ) -> list[Effect]:
         """
-        Continue anti-entropy after a peer's evidence of forked logs has been verified and stored.
+        Continue anti-entropy after checking a peer's evidence of conflicting log entries.
 
-        Newly stored evidence is forwarded to all peers that lack it.
+        Newly stored evidence of such a conflict (a fork) is forwarded to all peers that lack it.
 
         Args:
             link: The peer connection on which the evidence arrived.

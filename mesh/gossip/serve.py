@@ -29,7 +29,7 @@ def respond(query: PullRequest, replica: ReplicaPort) -> Entries | Headers:
 
 
 def fork_proof(replica: ReplicaPort, key: LaneKey) -> ForkProof | None:
-    """Return the message that proves that an author's log has forked, or None if it has not."""
+    """Return a message proving that a log's author signed two entries at one position, or None."""
     proof = replica.fork_proof(key[1], key[0])
     return None if proof is None else ForkProof(*proof)
 

@@ -125,12 +125,20 @@ class Session:
             self.split[key] = seq
 
     def add_branch(self, key: LaneKey, tip: tuple[int, bytes]) -> None:
-        """Queue the download of the branch chosen to resolve a log's fork, if there is room."""
+        """
+        Queue the download of the history declared valid for a log with conflicting entries.
+
+        *tip* identifies that history's newest entry. Nothing is queued if the queue is full.
+        """
         if key in self.branches or len(self.branches) < BISECTIONS_MAX:
             self.branches[key] = tip
 
     def next_branch(self, now_ms: int) -> BranchFetch:
-        """Start the queued download of a forked log's branch that has had the fewest timeouts."""
+        """
+        Start the next queued download of a log's valid history, which replaces a conflicting one.
+
+        The download that has timed out least often goes first.
+        """
         key = min(self.branches, key=lambda key: (self.branch_timeouts.get(key, 0), key))
         timeout_ms = min(BRANCH_WALK_MS_MIN << self.branch_timeouts.get(key, 0), BRANCH_WALK_MS_MAX)
         self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + timeout_ms)
@@ -138,7 +146,7 @@ class Session:
 
     def branch_timed_out(self, key: LaneKey) -> None:
         """
-        Record that downloading a forked log's branch timed out.
+        Record that downloading one of a log's conflicting histories (branches) timed out.
 
         Other queued branches are then tried first, and this one's next attempt gets twice the time.
         """

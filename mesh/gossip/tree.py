@@ -42,8 +42,9 @@ class LinkPush:
     """
     The broadcast counters of one peer connection, for the status report.
 
-    `pushed` and `dropped` count log entries. The others count the items of announcement, graft and
-    prune messages.
+    `pushed` and `dropped` count log entries sent in full or skipped. The others count the items of
+    Plumtree's control messages: notices of new entries, requests to push (graft) and requests to
+    stop pushing (prune).
     """
 
     link: int
@@ -60,7 +61,11 @@ class LinkPush:
 
 @define
 class Announcements:
-    """The announcements of new log entries queued for one peer, and aliases for their authors."""
+    """
+    The queue of notices that tell one peer which new log entries this node has.
+
+    It also assigns the short numbers that replace the authors' public keys in those messages.
+    """
 
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)

@@ -357,9 +357,9 @@ class Link:
 
 def _measurement_round(now_s: float) -> int:
     """
-    Return the index of the fixed time interval, for round-trip measurements, that has *now_s*.
+    Return the number of the `MEASURE_S`-second time slot that contains *now_s*.
 
-    Each peer connection reports its round-trip time once per interval, so the reports coincide.
+    Each peer connection reports its round-trip time once per slot, so the reports coincide.
     """
     return int(now_s // MEASURE_S)
 

@@ -304,7 +304,7 @@ class Node:
         return await self.request(Seal, timeout_s=timeout_s)
 
     def voting(self, voters: tuple[NodeKey, ...]) -> Group | None:
-        """Return this node's Raft state in the group formed by *voters*, or None if not running."""
+        """Return this node's state in the Raft group of the nodes *voters*; None if not loaded."""
         return self._parts.driver.engine.machines.voting.groups.get(voters)
 
     async def idle(self, agents: int) -> None:

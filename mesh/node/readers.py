@@ -49,9 +49,10 @@ class Readers:
 
     def reject_readers(self, error: MeshError) -> None:
         """
-        Make reads of the node's state fail with *error*, until the barrier is next opened.
+        Make waiting and new reads of the node's state fail with *error*, until it is usable again.
 
-        This is used when the node is stopping, or its committed state could not be reloaded.
+        This is used when the node is stopping, or its state could not be reloaded from disk. A
+        later successful commit or reload lets reads through again.
         """
         self._refusal = error
         self._waiters.unpark_all()

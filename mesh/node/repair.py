@@ -73,8 +73,9 @@ def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False)
     """
     Rebuild the database of a stopped node from its readable data, if it needs a repair.
 
-    Afterwards the node accepts no writes until its peers have reported how much of its own log they
-    have. Calling this again resumes an interrupted repair.
+    Afterwards the node accepts no writes until its peers have reported which of its past writes
+    they have, so that it does not reuse a position in its log. Calling this again resumes an
+    interrupted repair.
 
     Args:
         home: The node's data directory. The old files are kept next to the new ones.

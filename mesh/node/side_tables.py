@@ -42,9 +42,9 @@ _DECODE_ERRORS: Final = (CapabilityError, CodecError, AssertionError, TypeError,
 
 def describe_unreadable(store: SqliteStore) -> str:
     """
-    Describe the first undecodable database value outside the log, or return "" if there is none.
+    Describe the first undecodable database value outside the replicated log; "" if there is none.
 
-    This covers buffered writes, evidence of forked logs, metadata and change events.
+    This covers buffered writes, evidence of conflicting log entries, metadata and change events.
 
     Raises:
         StorageError: The database itself reported unreadable data.
