@@ -171,7 +171,12 @@ def _hook_command(agent: str, event: str, command: str) -> str:
 
 
 def _either_wording(config: ConfigFile) -> ConfigFile:
-    """Make *config* treat the instruction line of earlier releases like the current one."""
+    """
+    Wrap *config*, an agent's instructions file, so that its edits also match the old wording.
+
+    `mesh setup` adds a line that tells the agent to run `mesh prime`, and earlier releases worded
+    it differently. That older line must also be removable, and must not get a duplicate.
+    """
 
     def apply(edit: Callable[[str], str], before: str) -> str:
         current = before.replace(_EARLIER_LINE, _LINE)
@@ -252,8 +257,8 @@ def _claude_permissions(path: Path) -> ConfigFile:
     """
     Return a `ConfigFile` that lets Claude Code use this program without asking permission.
 
-    It covers our MCP tools and the `UNSANDBOXED` subcommands, which may also run outside the
-    sandbox.
+    It allows our MCP tools and the `mesh` subcommands that start no programs (`UNSANDBOXED`), which
+    may also run outside Claude Code's sandbox.
     """
     commands = [f"mesh {name} *" for name in UNSANDBOXED]
     lists = {

@@ -20,7 +20,7 @@ from mesh.core.errors import Conflict
 @click.group("bridge", short_help="Share tasks with Claude Flow's agents.")
 @global_options
 def bridge() -> None:
-    """Share a task list with the agents of Claude Flow, while both systems run."""
+    """Share a task list with the agents of Claude Flow, a separate orchestrator, while both run."""
 
 
 @command("claude-flow")
@@ -40,7 +40,7 @@ def bridge() -> None:
 @click.option("--once", is_flag=True, help="Synchronize once and exit.")
 def claude_flow(app: App, path: Path, **options: Any) -> None:
     """
-    Synchronize the tasks of the Claude Flow project at PATH with the mesh, until interrupted.
+    Sync tasks with a project of the Claude Flow agent orchestrator at PATH, until interrupted.
 
     Each task is offered either to Claude Flow's agents or to the mesh's, so only one agent does it.
     You can stop and restart the bridge at any time; meanwhile both sides continue with the tasks
@@ -88,9 +88,10 @@ def claude_flow(app: App, path: Path, **options: Any) -> None:
 @contextmanager
 def _exclusive(app: App, path: Path) -> Iterator[None]:
     """
-    Lock the Claude Flow project at *path*, so that only one `mesh bridge` synchronizes it.
+    Hold a lock so that only one `mesh bridge` process syncs the task files at *path*.
 
-    Two would undo each other's changes.
+    They belong to Claude Flow, a separate agent orchestrator. Two processes would undo each other's
+    changes.
     """
     name = hashlib.blake2b(str(path.resolve()).encode(), digest_size=8).hexdigest()
     lock_path = app.home.open(app.home.path).path / f"bridge-{name}.lock"

@@ -79,7 +79,7 @@ def _check(app: App, args: dict[str, Any]) -> int:
 
 
 def _fetch(app: App, task: str, commit: str) -> None:
-    """Fetch the commit that `mesh work --land` published for *task*, unless this clone has it."""
+    """Fetch the git commit that another machine submitted for *task*, unless this clone has it."""
     try:
         repository = Repository.open(Path.cwd())
         if not repository.has(commit):

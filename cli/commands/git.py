@@ -79,7 +79,7 @@ def git_hook(app: App, *, event: str, check: tuple[str, ...]) -> int:
 
 def _may_change_staged_files(app: App) -> bool:
     """
-    Whether the rules set with `mesh plan` allow changes to the files staged in git.
+    Whether the mesh's rules on which files may be changed (`mesh plan`) allow the staged ones.
 
     Also true if the rules cannot be checked, so that an unavailable node never blocks a commit.
     """

@@ -175,7 +175,11 @@ def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> s
 @_under
 @_dry_run
 def claude_flow(app: App, path: Path, **options: Any) -> None:
-    """Import Claude Flow's data from PATH: a project, a folder of projects, or one file."""
+    """
+    Import the Claude Flow agent orchestrator's data from PATH.
+
+    PATH is a project, a folder of projects, or one file.
+    """
     from mesh.features.imports.claude_flow import read_all  # noqa: PLC0415 - slow to import
 
     stores = read_all(path, lambda count: app.progress(f"reading {count} rows"))

@@ -114,9 +114,9 @@ def _assume_role(
 
 def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, watch: bool) -> int:
     """
-    Merge the commits of approved tasks until stopped; return how many tasks still wait.
+    Merge approved tasks' commits into the target git branch until stopped.
 
-    Without *watch*, also return once nothing more can be merged.
+    Without *watch*, also stop once nothing more can be merged. Return how many tasks still wait.
     """
     waiting = 0
     while not connection.stopping.is_set():

@@ -25,7 +25,8 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     """
     Run `mesh continue`: print the caller's task overview and the files recently changed here.
 
-    The overview is that of `mesh prime`; the files come from git.
+    The overview has the caller's claimed tasks and the ready ones, as in `mesh prime`. The files
+    come from git.
     """
 
     def present(briefing: Briefing) -> tuple[dict[str, Any], str]:

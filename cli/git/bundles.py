@@ -99,9 +99,10 @@ class BundleRemote:
 
     def assume_role(self, client: Client, *, take_over: bool) -> RoleView:
         """
-        Make this node the only one that merges into the target branch; return that record.
+        Make this node the only one that may merge finished tasks into the target git branch.
 
-        A node that is new to the role continues from the latest tip that this clone can obtain.
+        Return the record of which node is in charge and what it has published. A node that was not
+        in charge before continues from the newest commit of the branch that this clone can obtain.
         """
         role: RoleView = self.call(client, "lander_assume", take_over=take_over)
         if role["is_mine"]:
@@ -178,9 +179,9 @@ class BundleRemote:
 
     def clean_up(self, task: str, tip: str) -> None:
         """
-        Do nothing: a merged task's git bundle is kept until it expires.
+        Do nothing: the git bundle with a merged task's commits is kept until it expires.
 
-        A machine that takes over the target branch may have to merge it again.
+        If another machine takes over merging into the target branch, it may have to redo the merge.
         """
 
     def _bundles(self, client: Client, task: str) -> list[Any]:

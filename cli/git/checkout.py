@@ -67,7 +67,7 @@ class GitCheckout:
         }
 
     def checkpoint(self) -> None:
-        """Publish a snapshot commit of the worktree, so that another machine can take over."""
+        """Upload a snapshot commit of the worktree, so another machine can resume the task."""
         with self._mutex:
             if self.remote is None or self._is_finished:
                 return

@@ -159,9 +159,10 @@ class Lander:
 
     def _merge_and_push(self, client: Client, delivery: QueuedDelivery, tip: str) -> bool:
         """
-        Merge a task's commit onto *tip*, check it and push it, or send the task back.
+        Merge a task's commit onto *tip*, the target branch's head, then check and push it.
 
-        Returns False if someone else pushed first, so that the merge must be repeated.
+        A conflict or a failed check returns the task for rework. Returns False if someone else
+        pushed first, so that the merge must be repeated.
         """
         task, commit = delivery["id"], delivery["commit"]
         if commit is None:
@@ -189,9 +190,10 @@ class Lander:
         self, client: Client, delivery: QueuedDelivery, tip: str, merged: str | None
     ) -> None:
         """
-        Record that a task is merged as of commit *tip*, which completes the task.
+        Record that the target branch contains a task's work at commit *tip*, completing the task.
 
-        Its published branches are deleted first, so that this is repeated after a crash.
+        The task's branches on the git server are deleted first, so that a crash cannot leave them
+        behind.
         """
         branch = self.remote.branch
         self.remote.clean_up(delivery["id"], tip)

@@ -72,9 +72,10 @@ def copy_in(worktree: Worktree) -> None:
 
 def environment(worktree: Worktree) -> dict[str, str]:
     """
-    Return environment variables that make git ignore the settings copied into *worktree*.
+    Return environment variables that gitignore the coding agent settings files in *worktree*.
 
-    They also apply to the agent's own git commands.
+    Those files are copies from the user's checkout and may contain secrets, so they must not be
+    committed. The variables also apply to the agent's own git commands.
     """
     directory = worktree.git_directory()
     if directory is None or not (directory / _IGNORE).exists():

@@ -53,7 +53,7 @@ def merge_message(title: str, key: str) -> str:
 
 def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
     """
-    Find the merge commit with the trailer `Mesh-Task: KEY` in the history of *tip*.
+    Find a task's merge commit, by its trailer `Mesh-Task: KEY`, in the history of commit *tip*.
 
     Returns it and its second parent (the task's commit), or None if the task is not merged.
     """
@@ -84,7 +84,7 @@ class Merger:
 
     def merge(self, tip: str, commit: str, message: str) -> Merged | Unchanged | Rejected:
         """
-        Merge *commit* onto *tip*, and run the check command on the result.
+        Merge a task's *commit* onto *tip*, the target branch's head, and run the check command.
 
         Raises Precondition if the check cannot run on this machine.
         """
@@ -117,9 +117,10 @@ class Merger:
 
     def _raise_if_machine_is_broken(self, tip: str, failed: ShellResult) -> None:
         """
-        Raise Precondition if the *failed* command fails the same way on *tip* alone.
+        Raise Precondition if a command that *failed* after a merge also fails without it.
 
-        The cause is then this machine, such as a missing program, and not the task's commit.
+        The check is rerun on *tip*, the target branch's head before the merge. The same failure
+        there is caused by this machine, such as a missing program, and not by the task's commit.
         """
         self._reset(tip)
         baseline = self._run_check()
@@ -147,7 +148,7 @@ class Merger:
         return self.shell.run(self.check, self.worktree.folder)
 
     def _reset(self, tip: str) -> None:
-        """Check out *tip* and delete all other files, so that no earlier check affects the next."""
+        """Check out commit *tip* and delete all other files, so that no check affects the next."""
         git = self.worktree.git
         if not (
             self.worktree.is_usable()

@@ -76,7 +76,10 @@ class GitOptions:
 
     def __attrs_post_init__(self) -> None:
         if self.branch is None and (self.check is not None or self.via is not None):
-            raise UsageError("--check and --via need a target branch", hint="add --land BRANCH")
+            raise UsageError(
+                "--check and --via control how finished work is merged, but no branch was named",
+                hint="name the git branch to merge into: --land BRANCH",
+            )
         if self.setup is not None and not self.uses_worktrees:
             raise UsageError(
                 "--setup runs in each new worktree, so it needs --worktree or --land",

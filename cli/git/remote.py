@@ -40,16 +40,25 @@ class Remote(Protocol):
 
     def obtain(self, client: Client, task: str, commit: str) -> bool:
         """
-        Download a *commit* published for *task*; return whether this clone now has it.
+        Download *commit*, which another machine made for *task*; return whether it is here now.
 
         Call `fetch` first.
         """
 
     def publish(self, client: Client, task: str, branch: str, commit: str) -> None:
-        """Upload *commit* for other machines: the tip of the task's *branch*, or a snapshot."""
+        """
+        Upload a task's *commit* to the git server or the mesh, for other machines to fetch.
+
+        It is either the head of the task's git *branch*, or a snapshot of uncommitted work on it.
+        """
 
     def push(self, client: Client, commit: str, *, onto: str) -> bool:
         """Advance the target branch from *onto* to *commit*; False if it is no longer at *onto*."""
 
     def clean_up(self, task: str, tip: str) -> None:
-        """Delete, if possible, the published commits of a task that is merged as of *tip*."""
+        """
+        Delete the branches that were pushed to the git server for a merged *task*, if possible.
+
+        *tip* is the target branch's head. A branch that it does not contain is kept, unless that
+        only has a snapshot of uncommitted work.
+        """

@@ -13,10 +13,11 @@ from mesh.core.errors import Conflict
 @define
 class RoleHolder:
     """
-    Housekeeping for the one machine that merges into the target branch with `--via mesh`.
+    Housekeeping for the one machine that may merge finished tasks into a git branch.
 
-    It keeps the local branch in sync with the shared one, and requeues tasks that the previous
-    machine merged after it was replaced.
+    This is for `mesh land --via mesh`, where there is no git server and the branch is replicated
+    between nodes as git bundles. It keeps the local branch in sync with that copy. It also requeues
+    merges that a predecessor made after it was replaced, which never reached the branch.
     """
 
     remote: BundleRemote
@@ -25,12 +26,14 @@ class RoleHolder:
 
     def maintain(self, client: Client) -> None:
         """
-        Sync the local git branch with the shared one, and requeue merges lost in a takeover.
+        Sync the local git branch with its copy in the mesh, and requeue merges that it lacks.
 
-        This is called between passes over the merge queue.
+        Only one machine may merge tasks into the branch. If this one replaced a machine that was
+        still running, that machine's later merges are missing and must be redone. This is called
+        between passes over the merge queue.
 
         Raises:
-            Conflict: Another machine has taken over the target branch.
+            Conflict: Another machine has taken over merging into the branch.
         """
         remote, role = self.remote, self.remote.role(client)
         if not role["is_mine"]:
@@ -38,8 +41,8 @@ class RoleHolder:
                 f"{role['holder']} has taken over merging into {remote.branch} (epoch "
                 f"{role['epoch']})",
                 hint=(
-                    "stop running `mesh land` here; that machine merges again whatever this one "
-                    "merged since"
+                    "stop running `mesh land` here; merges made here after the takeover are not on "
+                    "the shared branch, and that machine will redo them"
                 ),
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
@@ -52,7 +55,12 @@ class RoleHolder:
             self._audited = role["superseded_writes"]
 
     def _audit(self, client: Client) -> None:
-        """Requeue tasks that the previous merging machine merged but the target branch lacks."""
+        """
+        Requeue tasks that are recorded as merged, but whose merge the target git branch lacks.
+
+        Only one machine may merge into the branch. One that was replaced while disconnected keeps
+        merging into its own copy, so those merges must be redone here.
+        """
         landings = self.remote.call(client, "lander_audit")
         if not landings:
             return
@@ -63,7 +71,11 @@ class RoleHolder:
                 client.echo(f"reopened {landing['short']}  it was landed after the handover")
 
     def _sync_branch(self, client: Client, local: str | None, tip: str) -> None:
-        """Fast-forward the local branch to the shared *tip*, or publish it if it is ahead."""
+        """
+        Fast-forward the local git branch to *tip*, the head of its copy in the mesh.
+
+        If the local branch is ahead instead, its new commits are published to the other machines.
+        """
         repository, branch = self.remote.repository, self.remote.branch
         if local == tip:
             return

@@ -88,10 +88,10 @@ def _branch_name(
     worktree: Worktree, remote: Remote | None, assignment: Assignment, named: str | None
 ) -> str:
     """
-    Choose the git branch for an attempt: the one named on the task, or a generated name.
+    Choose the git branch to work on a task in: the one named on the task, or a generated one.
 
-    The task's is not used if it is checked out elsewhere, or if it is a user's branch that would be
-    published.
+    The named branch is not used if it is checked out elsewhere, or if it is a user's own branch
+    that the worker would then push to other machines.
     """
     task = assignment.task
     own = branch_of(task["id"], task["title"])

@@ -17,9 +17,9 @@ def open_remote(repository: Repository, via: str, branch: str) -> Remote:
 
 def fetch_delivery(repository: Repository, client: Client, task: str, commit: str) -> bool:
     """
-    Fetch the commit submitted for *task*; return whether this clone now has it.
+    Fetch the commit that an agent submitted for *task*; return whether this clone now has it.
 
-    It comes from the git remote or the bundle to which the task's worker published it.
+    It comes from wherever that agent uploaded it: a git remote, or a git bundle stored in the mesh.
     """
     change = client.call("diff", {"node": task})
     if not repository.is_branch_name(change["target"]):

@@ -47,7 +47,7 @@ class Finding(NamedTuple):
 
 
 def check_node(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield diagnostic results on this node's log, disk, membership and keys, from its status."""
+    """Yield `mesh doctor` results on this node's write log, disk, membership and signing key."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
     if blocked.startswith(RECOVERING):
@@ -105,7 +105,11 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield diagnostic results on log entries that are not downloaded yet or are dated ahead."""
+    """
+    Yield `mesh doctor` results on replicated writes that this node has not applied yet.
+
+    They are still to be downloaded, or have a timestamp in the future.
+    """
     if (source := status.get("lent_by")) and status["running"]:
         known = (peer for peer in status["peers"] or () if peer["node_id"] == source)
         peer = next(known, {"node_id": source, "name": "", "state": "unknown"})
@@ -127,9 +131,10 @@ def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
 
 def _retired(status: dict[str, Any]) -> set[str]:
     """
-    Return the ids of other nodes whose log has forked and that are not connected.
+    Return the ids of disconnected peers whose signing key was used by two machines at once.
 
-    Such a node has presumably been given a new key, and so a new id.
+    That leaves two conflicting versions of the key's write log (a fork), and the only remedy is a
+    new key. Such a peer has therefore presumably rejoined under a new id.
     """
     connected = {peer["node_id"] for peer in status["peers"] or () if peer["state"] == "connected"}
     forked = {fork["node_id"] for fork in status.get("forks") or ()}
@@ -138,9 +143,11 @@ def _retired(status: dict[str, Any]) -> set[str]:
 
 def _check_keys(status: dict[str, Any]) -> Iterator[Finding]:
     """
-    Yield diagnostic results on problems tied to this node's signing key.
+    Yield `mesh doctor` results on problems tied to this node's signing key.
 
-    These are timestamps far in the future, and writes of a replaced key that are not yet rewritten.
+    One is that its writes have timestamps far in the future. The other follows a key replacement:
+    the old key's writes that became invalid must be repeated under the new key, and some still wait
+    for a sync with peers.
     """
     ahead_ms = (status["clock"] or {}).get("ahead_ms", 0)
     if ahead_ms > SKEW_MS_MAX and not status.get("revoked"):
@@ -201,7 +208,8 @@ def missing_peers(status: dict[str, Any]) -> list[dict[str, Any]]:
     """
     Return the known peers that should be connected but are not.
 
-    Omitted are peers with a replaced key, and those disconnected by a problem of this node itself.
+    Omitted are peers that have presumably rejoined under a new key and id, and those disconnected
+    by a problem of this node itself.
     """
     blocked, retired = status.get("blocked") or None, _retired(status)
     is_revoked = bool(status.get("revoked"))

@@ -16,7 +16,7 @@ def escalation_end(data: dict[str, Any]) -> str:
 
 
 def escalation_show(data: dict[str, Any]) -> str:
-    """Render who is notified of an escalated task, in order, and then the open escalations."""
+    """Render who is alerted, in order, when a task needs help, and then the unresolved alerts."""
     contacts = [
         one_line(contact["whom"])
         + (f" after {span(contact['after_s'])}" if contact["after_s"] else "")

@@ -9,9 +9,11 @@ from cli.output.render import one_line, short
 
 def plan_add(data: dict[str, Any]) -> str:
     """
-    Render a plan: the files that tasks may change in each phase, and each agent's limits.
+    Render a plan, the rules on which files the tasks in a subtree may change.
 
-    An arrow marks the current phase.
+    It lists the files allowed in each phase of the work, such as design or build, with an arrow at
+    the current one. Then come the files that particular agents may change, and the maximum number
+    of files per task.
     """
     lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
     if data["phase"] is None:

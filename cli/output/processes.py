@@ -42,7 +42,7 @@ def ps(data: list[dict[str, Any]]) -> str:
 
 
 def _state(process: dict[str, Any]) -> str:
-    """Render a supervised process's status, with its failed health check or why it ended."""
+    """Render the status of a program that the node runs, with its failed check or why it ended."""
     status = str(process["status"])
     if process["healthy"] is False:
         return f"{status}, not responding"

@@ -9,7 +9,12 @@ from cli.output.render import one_line, table
 
 
 def voters_list(data: dict[str, Any]) -> str:
-    """Render the nodes that vote in consensus, and whether a majority of them is reachable."""
+    """
+    Render the mesh's voting nodes, and whether a majority of them is reachable.
+
+    A majority must approve writes to strongly consistent fields, and claims of tasks that must not
+    run twice.
+    """
     if not data["voters"]:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
     rows = [
@@ -68,7 +73,7 @@ def _stuck(data: dict[str, Any]) -> list[str]:
 
 def voters_recover(data: dict[str, Any]) -> str:
     """
-    Render how `mesh voters recover` freed a task that was blocked by lost nodes.
+    Render how `mesh voters recover` freed a task whose claim depended on nodes that are gone.
 
     The task was released or replaced by a copy, and the warning about that is included.
     """
@@ -84,7 +89,12 @@ def voters_recover(data: dict[str, Any]) -> str:
 
 
 def levels_list(found: list[dict[str, Any]]) -> str:
-    """Render each field's consistency level, and whether the nodes that decide it are reachable."""
+    """
+    Render each field's consistency level as a table.
+
+    For a field whose writes need approval by a majority vote, it lists the voting nodes, and notes
+    if no majority of them is reachable.
+    """
     if not found:
         return "all fields have the default level: mesh levels set FIELD LEVEL"
     rows = [(item["field"], item["level"], _deciders(item)) for item in found]
@@ -94,7 +104,12 @@ def levels_list(found: list[dict[str, Any]]) -> str:
 
 
 def _new_voters_hint(level: dict[str, Any]) -> str:
-    """Return the command that makes the current set of voting nodes decide a field's writes."""
+    """
+    Return a hint with the command that switches a field to the mesh's current voting nodes.
+
+    Writes to the field need approval by a majority of the nodes that were voters when its
+    consistency level was set, and the voters have changed since.
+    """
     command = f"mesh levels set {one_line(level['field'])} {level['level']}"
     return f"the voters have changed; to use the new ones: {command}"
 

@@ -67,7 +67,8 @@ class Breaker:
         """
         Whether the circuit breaker lets the worker thread *job* start a task.
 
-        While it is open, only the first job to ask after the pause may, as a probe.
+        While it is open after failures, only the first thread to ask after the pause may, to test
+        whether the problem is over.
         """
         if self.cause is None:
             return True

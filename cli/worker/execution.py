@@ -64,9 +64,10 @@ _PROGRESS: Final = re.compile(
 @frozen
 class Toolkit:
     """
-    The objects that a worker uses for every task: how to run it, where, and the watchdog.
+    The objects that a worker uses for every task.
 
-    *environment* has extra variables for every command.
+    *driver* chooses the command, *workspace* provides its directory, and *watchdog* kills it if the
+    worker dies. *environment* has extra variables for every command.
     """
 
     driver: Driver

@@ -195,10 +195,11 @@ class Checkout(Protocol):
 
     def finish(self, report: Report) -> Report:
         """
-        Save the task's work and clean up its directory; return *report*, amended if needed.
+        Save the files that the task's command changed, and clean up its directory.
 
-        The outcome is also DONE if the command has called `mesh done` itself. The worker then sends
-        `done` only if it still holds the claim.
+        Return *report*, the attempt's outcome, with details such as the commit added; a success
+        becomes a failure if the work cannot be saved. A command that ran `mesh done` itself arrives
+        here as a success too. The worker then sends `done` only if it still holds the claim.
         """
 
 
@@ -207,7 +208,7 @@ class Driver(Protocol):
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
-        """Extra filter arguments that restrict which tasks the worker claims with this driver."""
+        """Filters that limit a worker's claims to tasks that this kind of command can handle."""
 
     def start(self, assignment: Assignment, checkout: Checkout) -> Run: ...
 
@@ -217,7 +218,7 @@ class Workspace(Protocol):
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
-        """Extra filter arguments that restrict which tasks the worker claims, as by repository."""
+        """Filters that limit a worker's claims to tasks it can run here, such as by repository."""
 
     def prepare(self, assignment: Assignment) -> Checkout: ...
 

@@ -198,7 +198,7 @@ class Worker:
 
     def _next_claim(self, job: Connection) -> Mapping[str, Any]:
         """
-        Wait until the circuit breaker allows a task, then ask the node to claim the next one.
+        Ask the node to claim the next task, first waiting out any pause after repeated failures.
 
         Returns the result of the `worker_claim` operation, whose `task` may be None.
         """

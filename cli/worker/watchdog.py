@@ -32,10 +32,10 @@ class Watchdog:
 
     def guard(self, session: str, leader: Process | None = None) -> None:
         """
-        Register processes for the watchdog to kill if the worker dies.
+        Register OS processes for the watchdog to kill if this `mesh work` process dies.
 
-        They are those whose environment has the marker *session*, and the POSIX session of
-        *leader*.
+        They are all processes with `MESH_WORKER` set to *session* in their environment, and all in
+        the POSIX session of the process *leader*.
         """
         with self._lock:
             self._leaders[session] = leader

@@ -14,7 +14,7 @@ from cli.worker.protocols import Assignment, Client, Report
 @frozen
 class SharedFolder:
     """
-    The default workspace, which runs every task in the same directory and saves nothing.
+    Runs every task of a worker in the same directory, and commits nothing; the default.
 
     It implements both `Workspace` and `Checkout`.
     """

@@ -56,7 +56,7 @@ class AgentDriver:
     """
     Builds the command and prompt that run a coding agent, such as Codex, on a task.
 
-    *arguments* are appended to the agent's standard command line, which *profile* defines.
+    *profile* defines that agent's standard command line, and *arguments* are appended to it.
     """
 
     profile: Profile

@@ -54,7 +54,8 @@ def mesh_state(view: Worknode) -> MeshState:
     """
     Classify a task, as returned by `mesh show`, by who can work on it in the mesh.
 
-    It is ended, reserved for Claude Flow, claimed by a mesh agent, waiting, or ready to claim.
+    It is ended, claimed by a mesh agent, waiting, ready to claim, or reserved: withheld from mesh
+    agents so that those of Claude Flow, a separate agent orchestrator, can take it.
     """
     claim, status = view.get("claim"), view.status or "pending"
     if status in ENDED or view["archived"]:
@@ -68,7 +69,11 @@ def mesh_state(view: Worknode) -> MeshState:
 
 @define(eq=False)
 class Bridge:
-    """One run of `mesh bridge`, which syncs tasks between the mesh and the Claude Flow tool."""
+    """
+    One run of `mesh bridge`, which lets mesh agents share a task list with Claude Flow's.
+
+    Claude Flow is a third-party agent orchestrator that keeps its tasks in local files.
+    """
 
     mesh: Session
     source: Source
@@ -97,7 +102,11 @@ class Bridge:
             self.say(text)
 
     async def run(self) -> None:
-        """Sync the mesh and Claude Flow until cancelled, retrying while either is unavailable."""
+        """
+        Sync tasks between the mesh and the Claude Flow agent orchestrator until cancelled.
+
+        While either is unavailable, this keeps retrying.
+        """
         async with BackgroundTasks() as helpers:
             helpers.group.start_soon(self._listen)
             while True:
@@ -130,7 +139,12 @@ class Bridge:
             self._dirty.update(self._tasks)  # Events may have been missed.
 
     async def step(self) -> None:
-        """Sync task changes between Claude Flow and the mesh, and rebalance unclaimed tasks."""
+        """
+        Sync task changes once between the mesh and Claude Flow, a separate agent orchestrator.
+
+        Unclaimed tasks are then moved between the two, so that the agents of each system are
+        offered their configured percentage.
+        """
         if not self._root:
             await self._load_state()
         version = await to_thread.run_sync(self.source.version)
@@ -159,7 +173,11 @@ class Bridge:
     # -- from Claude Flow -----------------------------------------------------------------------
 
     async def _load_state(self) -> None:
-        """Load which of the shared tasks already exist in the mesh, and which have ended."""
+        """
+        Load the status of the mesh's tasks that are synced with the Claude Flow orchestrator.
+
+        These are the tasks in the folder into which that tool's task files are imported.
+        """
         self._root = (await self._import([], dry_run=True))["root"]
         views: list[Worknode] = []
         with suppress(NotFound):
@@ -180,7 +198,11 @@ class Bridge:
         return await self.mesh.ask("import_items", dry_run=dry_run, **args)
 
     def _node(self, item: str) -> str:
-        """Return the mesh id that the Claude Flow record with the id *item* gets on import."""
+        """
+        Return the id that a record from the Claude Flow orchestrator has as an item in the mesh.
+
+        It is derived from *item*, the record's id in the import, so no lookup is needed.
+        """
         root = id_bytes(self._root)
         assert root is not None, "the node returns full ids"
         return id_text(worknode_id(root, CLASS_SHARED, shared_key(item)))
@@ -220,7 +242,12 @@ class Bridge:
     # -- from the mesh --------------------------------------------------------------------------
 
     async def _sync_task(self, view: Worknode) -> None:
-        """Reconcile one task's state in the mesh (*view*) with its state in Claude Flow."""
+        """
+        Reconcile a mesh task (*view*) with its copy in Claude Flow, a separate agent orchestrator.
+
+        The system whose agents have the task wins: its outcome is copied to the other. A mismatch
+        that cannot be resolved is reported to the user.
+        """
         task = self._tasks.get(view.id) or await self._export_new_task(view)
         if task is None:
             return
@@ -257,9 +284,10 @@ class Bridge:
 
     async def _finish(self, view: Worknode, outcome: Outcome) -> None:
         """
-        Finish a task in the mesh with the *outcome* that a Claude Flow agent reported.
+        Finish a mesh task with the *outcome* from an agent of the Claude Flow orchestrator.
 
-        This is for tasks created in the mesh; the others get their outcome by being imported again.
+        This is only for tasks that were created in the mesh. Those created in Claude Flow get their
+        outcome when its task files are next imported.
         """
         if self._states[view.id] == "reserved_by_claim" and outcome.status == "completed":
             await self.mesh.done(view, result=outcome.text or None)
@@ -280,10 +308,10 @@ class Bridge:
 
     async def _export_new_task(self, view: Worknode) -> Task | None:
         """
-        Add a task that was created in the mesh to Claude Flow's task file, and return it.
+        Copy a task that was created in the mesh to the Claude Flow orchestrator's task file.
 
-        Return None if it has ended, was imported or is outside the shared subtree, or if there is
-        no writable task file.
+        Return the copy. Return None if the task has ended, came from Claude Flow or is outside the
+        synced subtree, or if there is no writable task file.
         """
         is_own = view.kind == "task" and "source_id" not in view.fields
         if not is_own or mesh_state(view) == "ended" or not await self._is_below(view):
@@ -315,9 +343,10 @@ class Bridge:
 
     async def _rebalance(self) -> None:
         """
-        Divide the unclaimed tasks between the mesh and Claude Flow by the configured ratio.
+        Divide the unclaimed tasks between mesh agents and the Claude Flow orchestrator's agents.
 
-        Each Claude Flow task file is divided separately, because an agent sees only one file.
+        The mesh gets the configured percentage. Each of Claude Flow's task files is divided
+        separately, because an agent sees only one file.
         """
         share = await read_share(self.mesh, self._root)
         for store, rows in self._by_store(self._tasks):
@@ -341,7 +370,11 @@ class Bridge:
         await self._offer_to_claude_flow([*in_transit[room:][:MOVED_MAX], *extra])
 
     def _by_store(self, nodes: Iterable[str]) -> Iterator[tuple[Store, dict[str, str]]]:
-        """Group tasks by Claude Flow task file, mapping each file's row ids to mesh ids."""
+        """
+        Group the tasks *nodes* by the file in which the Claude Flow orchestrator stores them.
+
+        Each file is yielded with a map from the tasks' ids in that file to their ids in the mesh.
+        """
         groups: dict[int, tuple[Store, dict[str, str]]] = {}
         for node in nodes:
             task = self._tasks[node]
@@ -349,7 +382,12 @@ class Bridge:
         yield from groups.values()
 
     async def _reserve_for_mesh(self, nodes: Iterable[str]) -> list[str]:
-        """Reserve tasks in Claude Flow for the mesh; return those that no agent took first."""
+        """
+        Stop the agents of Claude Flow, a separate orchestrator, from taking the tasks *nodes*.
+
+        Each is marked as in progress in Claude Flow's task file, so that mesh agents can safely be
+        offered it. Return the ids of those that no Claude Flow agent took first.
+        """
         taken = []
         for store, rows in self._by_store(nodes):
             for row in await to_thread.run_sync(store.reserve, list(rows)):
@@ -372,7 +410,12 @@ class Bridge:
         self._states.update((result["id"], "free") for result in [*released, *set_free])
 
     async def _withdraw(self, nodes: list[str]) -> list[str]:
-        """Claim tasks for the bridge, so that mesh agents cannot; return the ids that it won."""
+        """
+        Claim the tasks *nodes* so that mesh agents cannot; return the ids of those claimed.
+
+        They can then be offered to the agents of Claude Flow, a separate orchestrator, without the
+        risk of being done twice.
+        """
         # A person's claim has no lease, so it survives however long this node is offline.
         claimed = [result["id"] for result in await self._call_each("claim", nodes, person=True)]
         if claimed:

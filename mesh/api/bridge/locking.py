@@ -25,7 +25,9 @@ _RETRY_S: Final = 0.01
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
     """
-    Hold the lock file `PATH.lock`, as Claude Flow's tools do, for the duration of the block.
+    Hold the lock file `PATH.lock` during the block, to edit the JSON task file *path* safely.
+
+    Claude Flow, the agent orchestrator that owns the file, takes the same lock.
 
     Raises:
         Unavailable: Another program held the lock for the whole timeout.

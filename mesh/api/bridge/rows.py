@@ -31,7 +31,7 @@ MESH_ROW_PREFIX: Final = "mesh-"
 
 @define
 class Task:
-    """A task shared with Claude Flow: the file and row that store it there, and its state."""
+    """A task synced with the Claude Flow agent orchestrator: its file, id and state there."""
 
     store: Store
     row: str
@@ -42,7 +42,11 @@ class Task:
 
 @frozen
 class Snapshot:
-    """The current content of Claude Flow's task files: items to import, and claimable tasks."""
+    """
+    The tasks and other records read from the Claude Flow agent orchestrator's data files.
+
+    `items` are to be imported into the mesh; `tasks` are those that either system's agents can do.
+    """
 
     items: list[Item]
     tasks: dict[str, Task]
@@ -54,14 +58,14 @@ class Snapshot:
 
 @define
 class Source:
-    """The Claude Flow data files under one path, which the bridge rereads when they change."""
+    """The data files under one path in which the Claude Flow agent orchestrator keeps tasks."""
 
     path: Path
     _stores: dict[Path, Store | None] = field(factory=dict)
     _reasons: dict[Path, str] = field(factory=dict)
 
     def version(self) -> tuple[object, ...]:
-        """Return a value that changes whenever one of Claude Flow's data files changes."""
+        """Return a value that changes whenever the Claude Flow orchestrator's data files do."""
         versions: list[object] = []
         for file in places.stores(self.path):
             for path in (file, Path(f"{file}-wal")):
@@ -72,7 +76,7 @@ class Source:
 
     def read(self) -> Snapshot:
         """
-        Read all Claude Flow data files under the path into a snapshot. Cost: O(rows).
+        Read the Claude Flow orchestrator's data files, for import into the mesh. Cost: O(rows).
 
         Raises:
             MeshError: None of the files is readable.
@@ -120,7 +124,7 @@ class Source:
         return snapshot
 
     def default_store(self) -> Store | None:
-        """Return the Claude Flow task file to add new mesh tasks to; None if there is none."""
+        """Return the Claude Flow orchestrator's file to copy new mesh tasks to, if it has one."""
         for file in places.stores(self.path):
             if file == self.path or file.name == "hive.db" or file.parent.name == "tasks":
                 store = self._store(file)
@@ -156,10 +160,11 @@ def _outcome(row: dict[str, Any]) -> Outcome:
 
 def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> None:
     """
-    Set an unfinished Claude Flow task's imported status, so that mesh agents cannot claim it.
+    Set the mesh status of an unfinished task being imported from the Claude Flow orchestrator.
 
-    It becomes `in_progress` if a Claude Flow agent has it, and otherwise `claimed`, even if it is
-    reserved for the mesh: the bridge makes it available in a separate step.
+    It is `in_progress` if a Claude Flow agent has the task. Otherwise it is `claimed`, although
+    nobody has it, because that keeps mesh agents off a task that Claude Flow's agents might take. A
+    later step frees the tasks that go to mesh agents.
     """
     if flow_state == "ended":
         return

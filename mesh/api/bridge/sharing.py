@@ -17,12 +17,20 @@ TURN_S_MAX: Final = 300.0
 
 
 async def store_share(mesh: Session, folder: str, share: int) -> None:
-    """Save the percentage of unclaimed tasks that mesh agents get; Claude Flow gets the rest."""
+    """
+    Save the percentage of unclaimed tasks in *folder* that are offered to mesh agents.
+
+    The rest go to the agents of Claude Flow, a separate orchestrator that shares the task list.
+    """
     await mesh.update(folder, set={f"new:{SHARE}": share})
 
 
 async def read_share(mesh: Session, folder: str) -> int:
-    """Return the percentage of unclaimed tasks that mesh agents get; Claude Flow gets the rest."""
+    """
+    Return the percentage of unclaimed tasks in *folder* that are offered to mesh agents.
+
+    The rest go to the agents of Claude Flow, a separate orchestrator that shares the task list.
+    """
     share = (await mesh.show(folder)).fields.get(SHARE)
     return share if type(share) is int and 0 <= share <= 100 else SHARE_DEFAULT
 
@@ -30,10 +38,10 @@ async def read_share(mesh: Session, folder: str) -> int:
 @define
 class Divider:
     """
-    Decides how many of one task file's unclaimed tasks go to the mesh and to Claude Flow.
+    Splits the unclaimed tasks of a list that two agent orchestrators share.
 
-    It does not know which system has idle agents, so a single remaining task alternates between
-    them.
+    They are the mesh and the third-party tool Claude Flow, and a task is offered to only one at a
+    time. It is unknown which has idle agents, so a single remaining task alternates between them.
     """
 
     _ends_s: float = 0.0
@@ -42,7 +50,9 @@ class Divider:
 
     def mesh_count(self, share: int, total: int, current: int, now_s: float) -> int:
         """
-        Return how many unclaimed tasks to offer to mesh agents rather than to Claude Flow's.
+        Return how many unclaimed tasks to offer to mesh agents.
+
+        The rest go to the agents of Claude Flow, a separate orchestrator that shares the task list.
 
         Args:
             share: The mesh's share, in percent.
@@ -63,9 +73,10 @@ class Divider:
 
     def _is_mesh_turn(self, now_s: float) -> bool:
         """
-        Whether the mesh, rather than Claude Flow, is now offered the last unclaimed task.
+        Whether mesh agents are now offered the only unclaimed task that is left.
 
-        The task alternates between the two, and each turn lasts twice as long, up to a limit.
+        It alternates between them and the agents of Claude Flow, a separate orchestrator that
+        shares the task list. Each turn lasts twice as long as the previous one, up to a limit.
         """
         if not self._length_s or now_s > self._ends_s:
             self._length_s = min(max(TURN_S_MIN, 2 * self._length_s), TURN_S_MAX)

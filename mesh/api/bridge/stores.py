@@ -36,7 +36,7 @@ class Outcome:
 
 @frozen
 class NewTask:
-    """A task created in the mesh, to be added to a Claude Flow task file."""
+    """A task created in the mesh, to be copied to the Claude Flow orchestrator's task file."""
 
     id: str
     title: str
@@ -45,24 +45,47 @@ class NewTask:
 
 
 class Store(Protocol):
-    """Write access to one Claude Flow task file, whose tasks are identified by row id."""
+    """
+    Write access to a SQLite or JSON file in which Claude Flow keeps its tasks.
+
+    Claude Flow is a third-party agent orchestrator that shares these tasks with mesh agents. The
+    methods take the ids that the tasks have in the file.
+    """
 
     path: Path
 
     def reserve(self, ids: Sequence[str]) -> set[str]:
-        """Assign pending tasks to the mesh so Claude Flow's agents skip them; return their ids."""
+        """
+        Keep the Claude Flow orchestrator's agents off pending tasks; return the ids changed.
+
+        Each is marked as in progress by a placeholder agent named `mesh`, so that mesh agents can
+        do it instead.
+        """
 
     def release(self, ids: Sequence[str]) -> set[str]:
-        """Offer tasks reserved for the mesh to Claude Flow's agents again; return their ids."""
+        """
+        Let the Claude Flow orchestrator's agents take tasks again; return the ids changed.
+
+        This resets to pending the tasks that `reserve` assigned to the placeholder agent `mesh`.
+        """
 
     def set_progress(self, id_: str, percent: int) -> None:
-        """Write the progress that a mesh agent reported to the task's Claude Flow record."""
+        """Copy a mesh agent's progress on a task to the Claude Flow orchestrator's task file."""
 
     def finish(self, id_: str, outcome: Outcome) -> bool:
-        """Write a task's outcome to Claude Flow; return False unless the mesh had reserved it."""
+        """
+        Write a mesh agent's *outcome* for a task to the Claude Flow orchestrator's task file.
+
+        Return False and write nothing unless the file lists the task as in progress by `mesh`, the
+        placeholder for all mesh agents.
+        """
 
     def add(self, task: NewTask) -> None:
-        """Add a task to the Claude Flow file, assigned to the mesh, unless it already exists."""
+        """
+        Add a task to the Claude Flow orchestrator's task file, unless it is already there.
+
+        It is assigned to a placeholder agent named `mesh`, so that Claude Flow's agents skip it.
+        """
 
 
 # -- SQLite -------------------------------------------------------------------------------------
@@ -78,7 +101,11 @@ _HOLDERS: Final = {
 
 @define
 class HiveDatabase:
-    """A Claude Flow SQLite task database, such as `hive.db`; its columns vary by version."""
+    """
+    A SQLite task database of the Claude Flow agent orchestrator, such as `hive.db`.
+
+    Its columns vary with Claude Flow's version.
+    """
 
     path: Path
     _columns: frozenset[str] = frozenset()
@@ -97,7 +124,11 @@ class HiveDatabase:
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
-        """Open a short write transaction on a new connection, as Claude Flow itself does."""
+        """
+        Open a short write transaction on a new connection to this SQLite task database.
+
+        The database belongs to Claude Flow, a separate agent orchestrator that writes the same way.
+        """
         try:
             # Do not recreate a file that was deleted.
             uri = f"{self.path.absolute().as_uri()}?mode=rw"
@@ -131,10 +162,10 @@ class HiveDatabase:
         self, ids: Sequence[str], *, expected: str, by_mesh: bool, values: Mapping[str, object]
     ) -> set[str]:
         """
-        Update the tasks whose status is *expected*, and return the ids that were updated.
+        Set *values* on those rows *ids* of the `tasks` table whose status is *expected*.
 
-        With *by_mesh*, they must also be assigned to the mesh. Columns that the table lacks are
-        skipped.
+        Return the ids that were updated. With *by_mesh*, a row's assignee must also be `mesh`, the
+        placeholder for all mesh agents. Columns that the table lacks are skipped.
         """
         existing = {name: value for name, value in values.items() if name in self._columns}
         # Column names come from this module; every value is a bound parameter.
@@ -216,7 +247,11 @@ def _sql_now() -> str:
 
 @define
 class TaskStore:
-    """Claude Flow's `.claude-flow/tasks/store.json`, rewritten in full under a lock file."""
+    """
+    The Claude Flow agent orchestrator's JSON task file, rewritten in full under a lock file.
+
+    Its path is `.claude-flow/tasks/store.json`.
+    """
 
     path: Path
     _read: Callable[[Path], str] = field(default=lambda path: path.read_text(encoding="utf-8"))
@@ -299,7 +334,11 @@ def _iso_now() -> str:
 
 
 def open_store(path: Path) -> Store | None:
-    """Open a Claude Flow task file for writing; return None if its agents take no tasks from it."""
+    """
+    Open a data file of the Claude Flow agent orchestrator, to update the tasks in it.
+
+    Return None if it is not a file from which Claude Flow's agents take tasks.
+    """
     if path.suffix == ".db":
         return HiveDatabase.open(path)
     return TaskStore(path) if path.parts[-2:] == ("tasks", "store.json") else None

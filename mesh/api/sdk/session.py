@@ -157,14 +157,19 @@ class Session(Aliases):
         """
         Return a client that acts as another agent, named *session*, over this connection.
 
-        The claims of an unnamed agent are released when this program ends.
+        Without a name, the agent is temporary: its task claims are released when this program ends.
         """
         other = Agent(self, session)
         self.state.others.add(other)
         return other
 
     async def leave(self) -> None:
-        """Close this client: end its event streams, and release the claims of unnamed agents."""
+        """
+        Close this client and those created with `agent()`, ending their event streams.
+
+        A client that was opened without a session name also releases the tasks that it has claimed.
+        A named one keeps them, so that it can continue after reconnecting.
+        """
         for other in list(self.state.others):
             await other.leave()
         self.state.abandoned += self.state.streams

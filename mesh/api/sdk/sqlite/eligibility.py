@@ -124,7 +124,7 @@ def assigned_to_others(tx: Transaction, task: sqlite3.Row) -> list[str]:
 
 
 def is_offered(tx: Transaction, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
-    """Whether the calling agent may claim the task: it is ready, and not reserved for others."""
+    """Whether the calling agent may claim the task: it is ready, and no assignment excludes it."""
     if obstacle(tx, task) is not None:
         return False
     if not assigned_to_others(tx, task):
