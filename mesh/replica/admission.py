@@ -85,7 +85,12 @@ class Outcome:
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
     def note(self, change: Change) -> None:
-        """Add the new authors, forks and ended logs that storing an entry or proof revealed."""
+        """
+        Add to this batch's result what changed when a received entry or fork evidence was stored.
+
+        That is authors whose entries are now accepted, logs found to have conflicting versions, and
+        logs closed (or reopened) because of their number of unauthorized entries.
+        """
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)
@@ -159,9 +164,11 @@ class Admission:
 
     def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
         """
-        Record a mismatch if a header from a fork proof shows that its log forked even earlier.
+        Check if evidence that a log forked reveals a conflict before the position that it proves.
 
-        That is the case if the header's predecessor is not the entry stored at that position.
+        It does if *signed*, one of its two headers, names a predecessor other than the entry stored
+        here. That position goes into `outcome.mismatches`, so that the node compares headers with
+        the peer to find where the log first diverged.
         """
         key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
         lane = self.entry_store.ledger.lane(*key)

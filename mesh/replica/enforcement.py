@@ -51,9 +51,10 @@ class Enforcement:
 
     def stale(self) -> list[WorknodeId]:
         """
-        Return the tasks whose approval check lacked log entries and should now be repeated.
+        Return the completed tasks for which to decide again whether they needed an approval.
 
-        A task is returned, once, when the log has grown since its check.
+        The last decision was inconclusive, because it depended on log entries that had not been
+        replicated here yet. A task is returned once, when more entries have arrived.
         """
         if not self._undecided:
             return []

@@ -225,7 +225,8 @@ class Replica:
         """
         Verify, store and apply log entries from a peer.
 
-        Return the outcome, the effects, and a description of the peer's protocol violation, if any.
+        Return what was stored or rejected, the I/O actions to run, and a description of the peer's
+        protocol violation, if any.
         """
         assert self.writer.group is None, "no entry is applied while a write batch is open"
         offence = ""
@@ -269,7 +270,12 @@ class Replica:
         return effects + self.finish()
 
     def _proofs(self, outcome: Outcome) -> list[Record]:
-        """Return storage records for new proofs of log forks that the log alone cannot show."""
+        """
+        Return database records for new evidence that an author signed two conflicting entries.
+
+        The evidence is the two signed headers. It needs its own record only if one of them arrived
+        without its entry, and so cannot be read back from the log.
+        """
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
             author_log = self.entry_store.ledger.lane(author, lane)
@@ -286,7 +292,7 @@ class Replica:
         return self.writer.submit(request, now)
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
-        """Sign a grant of permissions and append it to the log. Return the effects and its id."""
+        """Sign a permission grant and append it to the log. Return I/O actions and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
         outcome = self.admission.admit_new_authors(wall_ms=now.wall_ms)
         self.writer.fresh += outcome.stored
@@ -311,15 +317,22 @@ class Replica:
 
     def track_clocks(self, now: Now) -> None:
         """
-        Record the offset between wall and monotonic time, used to schedule future-dated entries.
+        Record the offset between wall and monotonic time, for scheduling timed work.
 
-        Also schedule a check for items that concurrent moves have relocated.
+        It is needed to delay log entries from authors whose clocks run ahead. Also schedule a check
+        for tree items whose parent changed because concurrent moves conflicted.
         """
         self.clock_offset_ms = now.wall_ms - now.mono_ms
         self.entry_store.schedule_displacement_check(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """Apply future-dated log entries now due; report items relocated by concurrent moves."""
+        """
+        Do the replica's timed work that is due, and return the I/O actions for its events.
+
+        Log entries delayed because their author's clock ran ahead are applied once local time has
+        caught up. Subscribers are notified of tree items whose move was undone by a conflicting
+        one.
+        """
         self.track_clocks(now)
         self.entry_store.wake(now)
         return self.events()
@@ -355,7 +368,9 @@ class Replica:
         """
         The monotonic time in ms of the replica's next timed work, or None if there is none.
 
-        That is applying a future-dated entry, rewriting an old key's entries, or checking moves.
+        That is applying an entry delayed for clock skew, re-signing this node's unreplicated writes
+        after a change of signing key, or notifying subscribers of tree items whose move was undone
+        by a conflicting one.
         """
         wake, dues = (
             self.entry_store.next_wake_ms(),
@@ -388,7 +403,12 @@ class Replica:
         return fresh
 
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
-        """Snapshot the state if *least* entries are new, or many evicted tasks await saving."""
+        """
+        Snapshot the state if at least *least* log entries were added since the last snapshot.
+
+        Also do so if many finished tasks are packed for storage: they stay in memory until a
+        snapshot writes them to disk.
+        """
         n = self.entry_store.table.last
         if n - self.snapshot_n < least and len(self.store.pages.unsaved) < UNSAVED_PAGES_MAX:
             return []
@@ -402,7 +422,7 @@ class Replica:
         self.recovery.unsaved.append(PutMeta(META_BLOCKED, reason.encode()))
 
     def _recover(self) -> list[Effect]:
-        """Advance the recovery of a restored node; allow writes once it has its own log back."""
+        """Advance a backup-restored node's download of its own log; allow writes once complete."""
         recovery = self.recovery
         if not (recovery.is_active or recovery.unsaved or self.startup_rows.unsaved):
             return []
@@ -428,10 +448,11 @@ class Replica:
 
     def resume_reissue(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
         """
-        Resume the work that waits for peers to be in sync, and release this node's lost claims.
+        Resume the writes that had to wait until this node was in sync with its peers (*equal*).
 
-        That work is appending writes buffered before start-up, and rewriting a replaced key's
-        entries. *equal* returns the peers that are in sync.
+        These are writes left unlogged by its last run, and those to sign again after a change of
+        signing key. Otherwise log a release for each of its task claims that a competing claim has
+        beaten, so that late entries cannot make it win again.
         """
         if self.startup_rows.is_waiting and not self.writer.blocked and any(equal()):
             self.startup_rows.release()
@@ -475,11 +496,12 @@ class Replica:
 
 def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     """
-    Log a release for each task claim that this node has lost, so that it cannot revive.
+    Log a release for each of this node's task claims that no longer holds its task.
 
-    Each is written as the agent session that made the claim, and the write batch stays open.
-    Nothing is written until the log has grown since start-up, through a user's write or a peer's
-    entries, because a node started from a copied data directory must not write unprompted.
+    A competing claim won, for example, and the agent stopped. Without a release, a late log entry
+    could make the claim win again with nobody working. Each release is written as the agent that
+    made the claim; the caller signs the batch. Nothing is written until the log has grown since
+    start-up, because a node started from a copied data directory must not write unprompted.
     """
     entry_store = writer.entry_store
     entry_store.claims.refresh()

@@ -203,7 +203,12 @@ class Serving:
         return (self.entry_store.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """Return the encoded entry in which an inviter confirmed this membership grant, if any."""
+        """
+        Return the encoded log entry in which an inviter recorded who used its invitation, if any.
+
+        A joining node signs its own membership grant, *grant_id*, with the invitation's key. The
+        inviter's record (a pin) tells that use apart from a later one by a thief.
+        """
         pin_id = self.entry_store.ledger.join_keys.confirmation(grant_id)
         n = self.entry_store.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.entry_store.read(n).encode(),)
@@ -233,12 +238,18 @@ class Serving:
 
     def awaits(self, row: FrontierRow) -> bool:
         """
-        Whether the latest entry in a peer's version vector row is one that this node needs.
+        Whether this node must fetch the entry that a peer advertises as the latest of a log.
 
-        That is so if a stored entry confirms (pins) it, but it is not stored itself.
+        It must if that log has forked into conflicting versions, an authorized member has signed a
+        statement choosing this entry's branch, and the entry is not stored here.
         """
         return self.entry_store.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """Accept these entries on arrival even if their log is full, as a member confirmed them."""
+        """
+        Accept these requested log entries on arrival, even beyond their log's storage limit.
+
+        Only a limited number of an author's conflicting or unauthorized entries are stored. These
+        are exempt, because they are on the branch of a forked log that was chosen as valid.
+        """
         self.entry_store.expect(ids)

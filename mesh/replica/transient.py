@@ -40,12 +40,17 @@ def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
 
 
 def forget_write(replica: Replica, member: NodeKey) -> Write:
-    """Return the write that tells all nodes not to expect this member back. It keeps its grants."""
+    """Return the write that marks a member's machine as permanently gone. It keeps its grants."""
     return AddToSet(replica.store.root, *_FORGOTTEN, member)
 
 
 def forgotten(replica: Replica) -> dict[bytes, int]:
-    """Return, by member key, when it was last marked as not expected back, in wall-clock ms."""
+    """
+    Return the members that an administrator has marked as permanently gone (forgotten).
+
+    Each member's key maps to the wall-clock time of its latest mark, in ms. The mark revokes
+    nothing.
+    """
     cell = replica.store.cell(replica.store.root, (*_FORGOTTEN, SET))
     forgotten_ms: dict[bytes, int] = {}
     for hlc, key in cell.dots.values() if isinstance(cell, DotCell) else ():
@@ -58,8 +63,9 @@ def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeK
     """
     Return the keys of the members that have not left the mesh.
 
-    Other members that are short-lived (ephemeral) or marked as forgotten are included only if they
-    are in *listed*.
+    Short-lived machines, and those that an administrator has marked as permanently gone, are left
+    out too. Exceptions are this node and the keys in *listed*, such as the peers that the caller
+    still knows.
     """
     marks = forgotten(replica)
     return [

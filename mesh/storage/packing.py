@@ -54,7 +54,12 @@ def pack_events(events: Sequence[Event]) -> list[EventRow]:
 
 
 def pack_gap(last: int) -> EventRow:
-    """Return an empty row for the events table, so that event numbering continues after *last*."""
+    """
+    Return a placeholder row for the events table, so that the next event is number *last* + 1.
+
+    A database repair uses it to skip numbers that lost events may have had, since subscribers may
+    have seen those.
+    """
     empty = _runs(())
     return last, last, encode((empty, empty, (), empty, empty, empty), depth_max=_DEPTH_MAX)
 

@@ -112,7 +112,11 @@ class Client:
         return [sent for t in searching for sent in self.neighbours.send(peer, self._query(t))]
 
     def unlinked(self) -> None:
-        """After a peer disconnects, time out the file reads that were routed through it."""
+        """
+        After a peer disconnects, expire the download requests that it was serving or relaying.
+
+        The next tick then treats them as failed, and looks for another route to the file.
+        """
         for transfer in self.transfers:
             if transfer.phase is Phase.READING and not self.neighbours.has(transfer.route[1]):
                 transfer.due_ms = 0

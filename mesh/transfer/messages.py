@@ -30,9 +30,10 @@ Route: TypeAlias = tuple[NodeKey, ...]
 @frozen
 class Locate:
     """
-    A flooded search for a node that has the file named by *subject*.
+    A search, flooded to all peers, for a node that has a file.
 
-    *route* lists the nodes passed so far, ending with the sender. It travels at most *hops* hops.
+    *subject* is an opaque id of an attachment or a task's output log. *route* lists the nodes
+    passed so far, ending with the sender. It travels at most *hops* hops.
     """
 
     route: Route
@@ -43,7 +44,11 @@ class Locate:
 
 @frozen
 class Read:
-    """A request to the last node on *route* for a byte range of the file named by *subject*."""
+    """
+    A request for a byte range of a file, relayed along *route* to the last node on it.
+
+    *subject* is an opaque id of an attachment or a task's output log, never a path.
+    """
 
     route: Route
     query: int

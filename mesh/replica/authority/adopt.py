@@ -48,9 +48,11 @@ def adoptable_entries(
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """
-    Return a grant that lets this node restore (adopt) the invalid writes of *author*.
+    Return a grant that lets this node make the rejected writes of *author* valid again.
 
-    The grant must be above one of the author's in the delegation chain. None if there is none.
+    It must be fewer delegations from the mesh's founder than one of the author's grants, and either
+    be an ancestor of that grant or allow revocation on all of its subtrees. None if there is no
+    such grant.
     """
     granted = [passes for _, passes in writer.entry_store.ledger.grants_to(author)]
     candidates = (
@@ -72,17 +74,18 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
     """
     Sign a log entry that makes another member's invalid writes valid, as after a revocation.
 
-    Return the effects and the id of the new entry.
+    Return the I/O actions (effects) and the id of the new entry.
 
     Raises:
-        Denied: This node is not above the author in the grant chain. Nothing was changed.
+        Denied: This node neither delegated the author's permissions, directly or through other
+            members, nor may revoke them. Nothing was changed.
     """
     writer.may_write(LANE_AUTHORITY)
     by = may_adopt(writer, request.author, now)
     if by is None:
         raise Denied(
-            "cannot restore these writes: this node did not admit their author, directly or "
-            "through other members",
+            "cannot make these rejected writes valid again: this node did not admit their "
+            "author to the mesh, directly or through other members",
             hint="run this on the node that invited the author, or on the mesh's founder",
         )
     ranges: list[Adoption] = []
@@ -94,7 +97,8 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
         ranges.append(Adoption(request.author, first, seq, entry_id))
     if len(ranges) > ADOPTS_MAX:
         raise Precondition(
-            f"cannot restore {len(ranges)} ranges of writes at once: the limit is {ADOPTS_MAX}",
+            "cannot make this member's rejected writes valid again in one step: they are in "
+            f"{len(ranges)} separate ranges of its log, and the limit is {ADOPTS_MAX}",
             hint="use --on to restore the writes to one item at a time",
         )
     return writer.issue(KIND_ADOPT, Body(tuple(ranges)).encode(), by.leaf, now)

@@ -18,7 +18,7 @@ def issue(
     """
     Carry out a request that changes permissions, such as issuing or revoking a grant.
 
-    The effects end with the reply: the error, or the ids of the log entries that this node signed.
+    The returned I/O actions end with the reply: an error, or the ids of the new log entries.
     """
     result: object = None
     try:
@@ -38,7 +38,10 @@ def issue(
 
 def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
-    Store and broadcast log entries signed on this machine by another key (the recovery key).
+    Store and broadcast the log entries by which this node takes control of the mesh.
+
+    They were signed on this machine with the recovery key, an offline key that can replace the key
+    of the mesh's founder if that is lost or stolen.
 
     Raises:
         Precondition: They do not continue that key's stored log. Nothing was changed.

@@ -53,8 +53,8 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     """
     Return the grants to revoke in order to remove the member *author* from the mesh.
 
-    If it joined with a single-use invitation ticket, this is the ticket's own grant, because the
-    ticket's key could otherwise admit another node.
+    If it joined with a single-use invitation, this is the invitation's own grant, because whoever
+    has the invitation could otherwise admit another node with it.
     """
     grants = []
     for issued in entry_store.ledger.grants_held(author):
@@ -68,7 +68,12 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
 
 
 def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
-    """Return the grants to revoke to stop one agent session on node *author* from writing."""
+    """
+    Return the ids of the unrevoked grants that node *author* issued to one of its local agents.
+
+    A node delegates its permissions to each named agent (*session*) in a separate grant, so
+    revoking these stops only that agent from writing.
+    """
     return [
         issued.id
         for issued in entry_store.ledger.grants_held(author)
@@ -82,7 +87,7 @@ def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) 
 
 def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> RevocationPlan:
     """
-    Compute the cutoff for revoking a grant, and which stored writes would become invalid.
+    Plan a grant's revocation: each author's last valid log entry, and the writes lost.
 
     With *since_ms*, writes from that time on are invalidated too. Cost: O(delegated grants).
     """
@@ -166,8 +171,9 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
     """
     Return the ids of grants that this node can revoke so that *member* loses *grant*.
 
-    This is *grant* itself if possible. For an invitation ticket that this node cannot revoke, it is
-    the grants that the ticket's key has issued to the member.
+    This is *grant* itself if possible. An invitation is a grant to a temporary key, with which the
+    joining node signs its own membership grant. If this node cannot revoke the invitation, the
+    result is the membership grants derived from it.
     """
     if may_revoke(writer, grant, now):
         return [grant]
@@ -182,7 +188,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
 
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
     """
-    Sign a revocation for each requested grant. Return the effects and the revocations' ids.
+    Sign a revocation for each requested grant. Return the I/O actions and the revocations' ids.
 
     Raises:
         Denied: This node cannot revoke one of the grants. Nothing was changed.

@@ -58,8 +58,8 @@ def plan_takeover(
     """
     Compute who loses access, and which writes become invalid, if this node takes over.
 
-    A takeover uses the mesh's recovery key *key* to replace the founder, or an earlier successor,
-    as the node with all permissions.
+    A takeover uses the mesh's offline recovery key *key* to replace the node with all permissions:
+    the founder, or a node that took over earlier.
     """
     ledger = entry_store.ledger
     if ledger.rotation is not None:
@@ -97,7 +97,11 @@ def plan_takeover(
 
 
 def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[AuthorityEntry]:
-    """Yield the grants issued after these revocation cutoffs, and those delegated from them."""
+    """
+    Yield the grants that each author issued after its last still valid log entry (*rows*).
+
+    Grants delegated from those are included.
+    """
     for row in rows:
         log = entry_store.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
@@ -117,7 +121,8 @@ def sign_takeover(
     """
     Return the log entries, signed by the recovery key, that give this node control of the mesh.
 
-    They retire the founder's key or revoke earlier successors, and grant this node all permissions.
+    The first takeover of a mesh retires its founder's key. A later one instead revokes the nodes
+    that took over before. Both then grant this node all permissions.
     """
     entry_store, author = replica.entry_store, signer.public
     grant = Grant(

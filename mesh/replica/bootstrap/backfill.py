@@ -41,7 +41,12 @@ _NUMBER_BYTES: Final = 8
 
 
 def backfill_record(sender_key: NodeKey, after: int) -> PutMeta:
-    """Return the storage record of download progress: which peer sends the log, and from where."""
+    """
+    Return the database record from which a new member resumes downloading the log history.
+
+    It has the key of the peer that sends the log, and the number of the last entry received
+    (*after*).
+    """
     return PutMeta(META_BACKFILL, sender_key + after.to_bytes(_NUMBER_BYTES, "big"))
 
 

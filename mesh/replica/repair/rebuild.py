@@ -66,7 +66,7 @@ class SalvagedHome:
 
 @frozen
 class RebuildResult:
-    """The records to write into a repaired node's new database, with counts for the report."""
+    """The records to write into a repaired node's new database, with counts to show the user."""
 
     records: tuple[Record, ...]
     entries: int
@@ -159,9 +159,10 @@ def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog
 
 def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> list[Entry]:
     """
-    Return this node's unsent data entries, from the first whose grant was lost in the damage.
+    Return this node's unsent writes from the first whose grant a database corruption destroyed.
 
-    They could never become valid as they are, but can be re-signed under another grant.
+    Each log entry cites the grant that permits it. Without that grant these entries could never
+    become valid, but they can be signed again under another one.
     """
     own = [e for e in log.placed if e.header.author == author and e.header.lane == LANE_DATA]
     lost = [
@@ -197,9 +198,10 @@ def earlier_set_aside(
     key: str = META_SET_ASIDE,
 ) -> tuple[list[Entry], int]:
     """
-    Return the log entries that an unfinished earlier repair saved for appending again later.
+    Return the log entries that an interrupted database repair saved but did not append again.
 
-    Also return the number of unreadable records, which is one higher if they cannot be decoded.
+    Also return the updated count of unreadable database records: if the saved list cannot be
+    decoded, it counts as one more, and no entries are returned.
     """
     try:
         entries = decode_set_aside(salvaged.meta.get(key, encode_set_aside(())))
@@ -213,7 +215,7 @@ def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
     """
     Return the highest sequence numbers that this node may have sent to peers, or None if unknown.
 
-    There is one for its authority (permissions) log and one for its data log.
+    There is one for each of its two logs: that of permission changes, and that of item writes.
     """
     data = salvaged.meta.get("sent")
     if data is None:
@@ -230,7 +232,12 @@ def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
 
 
 def may_be_replicated(entry: Entry, sent: Sequence[int] | None) -> bool:
-    """Whether one of this node's log entries may have been sent to a peer, judging by *sent*."""
+    """
+    Whether one of this node's log entries may already have been sent to a peer.
+
+    *sent* has the highest sequence number sent from each of this node's logs, or is None if that is
+    unknown.
+    """
     # If the sent positions are unreadable, assume that all was sent. The genesis defines the mesh.
     if sent is None or entry.header.kind == KIND_GENESIS:
         return True

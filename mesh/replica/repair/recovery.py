@@ -88,9 +88,10 @@ def member_name(author: NodeKey, label: str) -> str:
 @define
 class Recovery:
     """
-    Tracks a restored or repaired node while it fetches its own log back from its peers.
+    Tracks a node that downloads its own log from peers after a backup restore or a repair.
 
-    Writes stay blocked until then, because they could fork the log. Idle on a healthy node.
+    Its local copy may be incomplete, so writes stay blocked until then: they could reuse a sequence
+    number and fork the log. Idle on a healthy node.
     """
 
     entry_store: EntryStore
@@ -109,7 +110,7 @@ class Recovery:
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, author: NodeKey) -> Recovery:
-        """Load from storage whether this node is still fetching its own log back from peers."""
+        """Load whether this node must still download its own log after a restore or repair."""
         set_aside = read_set_aside(reader, META_SET_ASIDE)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
@@ -124,7 +125,7 @@ class Recovery:
 
     def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
         """
-        Record the latest entries (heads) that a peer has of this node's logs.
+        Record the latest entries (heads) that a peer has of the logs that this node wrote.
 
         Return False if one differs from the local entry at the same position.
         """
@@ -155,7 +156,7 @@ class Recovery:
         return any(milliseconds(last) > self.restored_ms for last in last_stamps)
 
     def absent(self) -> list[NodeKey]:
-        """Return the members that have not yet reported how much of this node's log they have."""
+        """Return the members yet to tell this restored node how much of its log they have."""
         own = {self.author, *self.former_keys}
         members = self.entry_store.ledger.members()
         return [
@@ -163,7 +164,12 @@ class Recovery:
         ]
 
     def is_over(self) -> bool:
-        """Whether enough peers have reported, and this node has its own log back from them."""
+        """
+        Whether this node, restored from a backup or repaired, may write to its log again.
+
+        Enough peers must have reported the latest entry that they have of that log, and this node
+        must have downloaded all those entries.
+        """
         if self.is_original_running():
             return False
         if self.mode == WAIT_FOR_NOBODY:
@@ -176,13 +182,18 @@ class Recovery:
         return self.has_all_reported()
 
     def has_all_reported(self) -> bool:
-        """Whether this node again stores every entry of its own that peers have reported so far."""
+        """
+        Whether this node has downloaded all of its own log entries that peers say they have.
+
+        A backup restore or database repair may have lost them locally. Only the peers that have
+        reported so far are considered.
+        """
         heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
 
     def explain(self, names: Sequence[str]) -> str:
         """
-        Return the message that explains why a recovering node cannot write yet.
+        Return the message that explains why a restored or repaired node cannot write yet.
 
         *names* are the members that have not yet reported how much of its log they have.
         """
@@ -199,9 +210,10 @@ class Recovery:
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]
     ) -> tuple[list[Effect], list[Entry]]:
         """
-        End recovery, appending this node's log entries that a repair set aside, in one commit.
+        Append a repaired node's unsent entries to its log, now that peers have returned the rest.
 
-        Return the effects and the appended entries.
+        The database repair kept these entries out of the log, to avoid a conflict with the peers'
+        copy. Return the I/O actions (effects) that commit them at once, and the appended entries.
 
         Args:
             signer: This node's key.
@@ -226,9 +238,10 @@ class Recovery:
 @define
 class _Resigner:
     """
-    Prepares log entries that a repair set aside for appending to the recovered log.
+    Prepares a node's unsent log entries for appending again after a database repair.
 
-    An entry that no longer fits at the end of the log is signed again with a new position.
+    The node has meanwhile downloaded its log from peers. An entry whose sequence number and
+    predecessor hash no longer continue that log is signed again with new ones.
     """
 
     entry_store: EntryStore
@@ -241,7 +254,7 @@ class _Resigner:
     _first: dict[int, int] = field(factory=dict)
 
     def place(self, entry: Entry) -> Entry | None:
-        """Return a log entry ready to append, re-signed if needed; None if it is already stored."""
+        """Return an unsent entry, re-signed if needed to extend the log; None if already in it."""
         placement = self.entry_store.ledger.continues(entry.header, entry.id)
         if placement is Placement.HELD:
             return None
@@ -286,9 +299,11 @@ class _Resigner:
 
     def _grant_to_cite(self, entry: Entry, hlc: int | None = None) -> bytes:
         """
-        Return the id of the grant that should authorize a log entry when it is re-signed.
+        Choose the grant (permission) to cite in an unsent entry that a repair appends again.
 
-        This is its original grant, unless that was lost or is not valid at the timestamp *hlc*.
+        This is the entry's original grant if that is still stored, and valid at the timestamp
+        *hlc*. Otherwise it is one of this node's grants that permits the entry's operations or,
+        failing that, its first usable one.
         """
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
@@ -376,13 +391,21 @@ def add_former_key(data: bytes | None, key: NodeKey) -> bytes:
 
 
 def encode_set_aside(entries: Sequence[Entry]) -> bytes:
-    """Encode the log entries that a repair sets aside for appending later, as a metadata value."""
+    """
+    Encode this node's own log entries for safekeeping in the database's metadata table.
+
+    A database repair or a change of signing key takes out of the log the entries that may conflict
+    with the peers' copy. They are written again once the node has synced.
+    """
     return encode(tuple(entry.encode() for entry in entries))
 
 
 def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
-    Read the log entries that a repair or key change saved under the metadata key *key*.
+    Read this node's log entries that wait under the metadata name *key* to be written again.
+
+    A database repair or a change of signing key took them out of the log until the node has synced,
+    because they might conflict with the peers' copy.
 
     Raises:
         StorageError: They cannot be decoded.
@@ -395,7 +418,11 @@ def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
 
 
 def set_aside_error(error: Exception) -> StorageError:
-    """Return the error for unreadable log entries that a repair or key change had saved."""
+    """
+    Return the error for a corrupt saved list of log entries that wait to be written again.
+
+    A database repair or a change of signing key saves that list in the metadata table.
+    """
     return StorageError(
         f"the entries that the repair set aside cannot be read: {error}",
         hint="the log is damaged; run `mesh doctor`",
@@ -403,7 +430,11 @@ def set_aside_error(error: Exception) -> StorageError:
 
 
 def decode_set_aside(data: bytes) -> tuple[Entry, ...]:
-    """Decode the log entries that a repair set aside. Raises CodecError or CapabilityError."""
+    """
+    Decode the node's own log entries that a database repair saved for appending after a sync.
+
+    Raises CodecError or CapabilityError if they are malformed.
+    """
     encoded_entries = decode(data, size_max=len(data))
     items = encoded_entries if isinstance(encoded_entries, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

@@ -65,9 +65,10 @@ _DIGEST_BYTES: Final = 16
 @define
 class Reissue:
     """
-    After a node's key is replaced, rewrites the old key's lost writes under the new key.
+    After a node gets a new signing key, copies unreplicated writes into the new key's log.
 
-    These are the log entries that never reached the mesh or became invalid. Idle if there are none.
+    Each key has its own log. The previous key's entries are copied if they never reached other
+    members or became invalid. Idle if there are none.
     """
 
     entry_store: EntryStore
@@ -97,9 +98,10 @@ class Reissue:
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
         """
-        Load the old key's log entries that may need rewriting under the new key, and the progress.
+        Load the state of copying this node's writes from its previous signing key to its new one.
 
-        Raises StorageError if they are unreadable.
+        That is the log entries that may need copying, and the progress. Raises StorageError if they
+        are unreadable.
         """
         entries = read_set_aside(reader, META_STRANDED)
         former = former_keys(reader.meta(META_FORMER_KEYS))
@@ -132,10 +134,11 @@ class Reissue:
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
         """
-        Whether the old key's lost writes can now be rewritten under this node's new key.
+        Whether this node can start signing again the writes made with its previous signing key.
 
-        This node must first have synced with enough members to know which writes the mesh lacks.
-        *equal* are the peers that are in sync now.
+        Only writes that other members never received or consider invalid are signed again, so it
+        must first sync with enough members to know which those are. *equal* are the peers that are
+        in sync now.
         """
         # Writing while blocked would fork the log.
         if self.writer.write_barrier() or not self.writer.session_grants.candidates(b"", now):
@@ -149,9 +152,10 @@ class Reissue:
 
     def run(self, now: Now) -> list[Effect]:
         """
-        Rewrite the next batch of the old key's missing or invalid entries under the new key.
+        Copy the next batch of writes from this node's previous signing key to its new key's log.
 
-        The progress is stored in the same commit.
+        The entries come from a list saved when the key was replaced. Those that turned out to be
+        replicated and valid are skipped. The progress is stored in the same commit.
         """
         assert self.writer.group is None, "the open write batch was signed first"
         effects: list[Effect] = []
@@ -189,7 +193,12 @@ class Reissue:
         self.runs.append((at, seq, 1))
 
     def _restore_rewriter(self) -> _Rewriter:
-        """Create the rewriter for a replaced key's log entries, restoring its saved progress."""
+        """
+        Create the object that copies entries from this node's previous signing key to its new one.
+
+        It is told which entries were copied before a restart, so that it can update references to
+        them.
+        """
         if self.is_in_doubt:
             for at, seq in already_reissued(self.row_filter, self.writer.author, self.entries):
                 self._record_run(at, seq)
@@ -207,16 +216,17 @@ class Reissue:
 
 
 def reissue_order(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    """Sort an old key's log entries into the order of rewriting: by author, then position."""
+    """Sort the entries of a node's previous signing keys for re-signing: by key, then position."""
     return tuple(sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id)))
 
 
 def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
     """
-    Decode the saved progress of rewriting an old key's log entries under the new key.
+    Decode how far a node has got in re-signing its log entries after a change of signing key.
 
-    Return the number of entries done, the number of operations lost, and the rewritten ranges.
-    Raises CodecError if it is damaged.
+    Return the number of entries done, the number of operations skipped because they could not be
+    parsed, and the copied ranges as (index, new sequence number, count). Raises CodecError if the
+    data is damaged.
     """
     if not data:
         return 0, 0, []
@@ -228,7 +238,12 @@ def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, 
 
 @define
 class _Rewriter:
-    """Copies the operations in a replaced key's log entries into the log of this node's new key."""
+    """
+    Copies writes from the log of this node's previous signing key to that of its new key.
+
+    Each key has its own log, so writes that did not replicate under the previous key must be signed
+    again. All parseable operations of an entry are copied, except known duplicates.
+    """
 
     entry_store: EntryStore
     writer: Writer
@@ -255,7 +270,11 @@ class _Rewriter:
                     self._names.setdefault(session_id(authority.grant.label), authority.grant.label)
 
     def remember(self, entry: Entry, n: int) -> None:
-        """Record that old *entry* was rewritten as entry number *n*, to translate references."""
+        """
+        Record that *entry*, signed with this node's previous key, was copied as entry number *n*.
+
+        References to its operations are then redirected to the copy.
+        """
         data = self.entry_store.data_of(entry)
         for new_index, (index, _) in enumerate(
             self.row_filter.remaining(entry, data) if data else ()
@@ -264,9 +283,10 @@ class _Rewriter:
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
         """
-        Rewrite one log entry of the old key under the new key.
+        Copy a log entry signed with this node's previous key into the log of its new signing key.
 
-        Return its new sequence number (0 if nothing was written) and the effects.
+        Return the copy's sequence number (0 if nothing was written), and the I/O actions (effects)
+        that store it.
         """
         data = self.entry_store.data_of(entry)
         if data is None:
@@ -295,9 +315,11 @@ class _Rewriter:
 
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
         """
-        Open a write batch for an old entry's operations, under a grant that covers them.
+        Start the log entry that will repeat operations signed with this node's previous key.
 
-        If no grant covers them all, the first valid grant is used.
+        The entry cites a grant of the new signing key that permits them all. If there is none, it
+        cites the first valid grant, and the operations that this does not permit are rejected
+        individually.
         """
         fresh = {
             op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
@@ -336,9 +358,11 @@ class _Rewriter:
         cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]],
     ) -> tuple[WireDot, ...]:
         """
-        Translate operation ids (dots) in an old key's entry for use in its rewritten copy.
+        Update an operation's references to other operations (*dots*) when it is copied.
 
-        References to entries that are neither rewritten nor stored are dropped.
+        After a change of signing key, a node copies its unreplicated log entries to the new key's
+        log, which changes their ids. A reference to a copied operation is redirected to the copy;
+        one to an entry that is neither copied nor stored is dropped.
         """
         translated: set[Dot] = set()
         for r, index in dots:
@@ -364,12 +388,13 @@ def already_reissued(
     row_filter: SealedRowFilter, author: NodeKey, entries: Sequence[Entry]
 ) -> list[tuple[int, int]]:
     """
-    Find which of an old key's *entries* already have a rewritten copy in the log of *author*.
+    Find which *entries* of a node's previous signing key were already copied to its new key's log.
 
-    Return ascending pairs of (index in *entries*, sequence number of the copy). After a restore or
-    repair, the saved progress can be older than the log that peers return, and trusting it would
-    rewrite entries twice. Copies are therefore recognized in the log: there is one per original, in
-    order, with the same operations and the same timestamps of field writes.
+    *author* is the new key. Return ascending pairs of (index in *entries*, sequence number of the
+    copy). After a restore or repair, the saved progress can be older than the log that peers
+    return, and trusting it would copy entries twice. Copies are therefore recognized in the log:
+    there is one per original, in order, with the same operations and the same timestamps of field
+    writes.
 
     Cost: O(log of *author* + entries), each read once.
     """
@@ -404,8 +429,9 @@ def already_reissued(
 
 def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:
     """
-    Hash a log entry's operations so that a copy rewritten under a new key has the same hash.
+    Hash a log entry's operations, to recognize a copy of them that was signed with another key.
 
+    A node makes such copies of its unreplicated entries when its signing key is replaced.
     Timestamps and references to other operations are left out, because they may differ.
     """
     ops = [evolve(op, age=0, cites=(), payload=_payload_without_dots(op)) for op in operations]
@@ -422,5 +448,10 @@ def _payload_without_dots(op: Op) -> Payload:
 
 
 def _stamps(entry: Entry, operations: Sequence[Op]) -> list[int]:
-    """Return the timestamps of an entry's field writes, which a rewrite under a new key keeps."""
+    """
+    Return the timestamps of a log entry's field writes, to match it with a copy of it.
+
+    A node that changes its signing key copies unreplicated entries to its new log, keeping these
+    timestamps.
+    """
     return [entry.header.hlc - op.age for op in operations if op.code not in STRICT]

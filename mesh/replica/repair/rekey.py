@@ -69,7 +69,12 @@ _PROOF_BYTES_MAX: Final = 2048
 
 @frozen
 class RetiredKeyData:
-    """A node's data during a key replacement: log entries to keep, and those to rewrite later."""
+    """
+    The data that a node carries over when its signing key is replaced, as after a log fork.
+
+    `placed` are the log entries kept as they are. `stranded` are the previous key's writes that
+    peers may lack or reject, in which case they are later signed again with the new key.
+    """
 
     salvaged: SalvagedHome
     placed: tuple[Entry, ...]
@@ -88,13 +93,17 @@ class RetiredKeyData:
         is_signed: Callable[[Entry], bool],
     ) -> RetiredKeyData:
         """
-        Divide a node's log entries into those to keep and those to rewrite under its new key.
+        Sort a node's log entries in preparation for replacing its signing key.
+
+        Other members' entries are kept, as are grants that it has sent. Its own writes are saved
+        for signing with the new key: all of them, or only the future-dated ones if a wrong clock
+        was the only fault.
 
         Args:
             salvaged: The readable contents of the old data directory.
-            old: The old key, used to invalidate its future-dated entries if the clock ran ahead.
+            old: The key being replaced. It forks its log to cancel any future-dated entries.
             wall_ms: The current time. The clock must have been corrected.
-            is_signed: Verifies the signature of an entry that an earlier repair set aside.
+            is_signed: Verifies the signature of an entry that an interrupted repair saved.
         """
         sent = sent_heights(salvaged)
         own = [e for e in salvaged.entries if e.header.author == old.public]
@@ -136,21 +145,25 @@ class RetiredKeyData:
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
     ) -> tuple[Record, ...]:
         """
-        Return the records of the database with which the node starts under its new key.
+        Return the initial database records of a node whose signing key is being replaced.
+
+        They include the previous key's writes, saved so that those that peers lack or reject can be
+        signed again with the new key.
 
         Args:
             author: The new key.
             metas: The metadata that a newly joined member starts with.
-            mode: Which peers to sync with before rewriting the old key's entries.
+            mode: Which peers to sync with before those writes are signed again.
 
         Raises:
-            StorageError: The entries to rewrite exceed `SET_ASIDE_BYTES_MAX`.
+            StorageError: The saved writes exceed `SET_ASIDE_BYTES_MAX`.
         """
         set_aside = encode_set_aside(self.stranded)
         if len(set_aside) > SET_ASIDE_BYTES_MAX:
             raise StorageError(
-                f"{len(self.stranded)} log entries of the old key take {len(set_aside)} bytes, "
-                f"and a repair can keep at most {SET_ASIDE_BYTES_MAX}",
+                f"cannot replace this node's signing key: {len(self.stranded)} log entries of the "
+                f"old key ({len(set_aside)} bytes) would have to be saved for signing with the "
+                f"new one, and the limit is {SET_ASIDE_BYTES_MAX} bytes",
                 hint="keep a copy of the data directory, and join again with a new --home",
             )
         names = dict(metas)
@@ -164,7 +177,12 @@ class RetiredKeyData:
 
 
 def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
-    """Return the ids of the entries that an unfinished earlier key change has already processed."""
+    """
+    Return the ids of log entries already dealt with by an unfinished change of signing key.
+
+    Each was either copied to the new key's log or found to need no copy, and must not be copied
+    again.
+    """
     try:
         entries = reissue_order(
             decode_set_aside(salvaged.meta.get(META_STRANDED, encode_set_aside(())))
@@ -182,7 +200,7 @@ def _first_future_entry(own: Iterable[Entry], wall_ms: int) -> Entry | None:
 
 
 def _is_in_doubt(salvaged: SalvagedHome, old: NodeKey) -> bool:
-    """Whether the log of the key being replaced may differ from the peers' copy of it."""
+    """Whether peers may have a different version of the log signed by this node's outgoing key."""
     if salvaged.meta.get(META_BLOCKED) or salvaged.meta.get(META_RECOVER):
         return True
     log = PlacedLog(Ledger(salvaged.mesh_id))
@@ -205,10 +223,11 @@ def _proof_headers(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, Signe
 
 def _closing_proof(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
     """
-    Return a deliberate fork proof that invalidates the old key's log from entry *ahead* on.
+    Cancel the entries that a node signed while its clock ran ahead, by forking its own log.
 
-    The old key signs a second header for that position, so that peers never apply the future-dated
-    entries.
+    *old*, the signing key being retired, signs a second header for the position of *ahead*, the
+    first such entry. Return both headers, encoded. Peers treat a log as invalid from a proven fork
+    onwards, so they never apply those entries.
     """
     header = ahead.header
     other = make_entry(

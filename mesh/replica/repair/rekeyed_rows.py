@@ -47,9 +47,10 @@ def parsed_operations(data: Data) -> list[tuple[int, Op]]:
 @define
 class SealedRowFilter:
     """
-    Keeps buffered writes from being applied twice when a node's key is replaced.
+    Keeps writes from being applied twice when a node's signing key is replaced.
 
-    Writes that the old key's log already contains are left out of the rewrite under the new key.
+    Writes that were saved locally but not yet logged are carried over to the new key's log. In a
+    restored copy of a node, the previous key's log may contain them already; those are left out.
     """
 
     entry_store: EntryStore
@@ -61,16 +62,22 @@ class SealedRowFilter:
 
     @classmethod
     def load(cls, entry_store: EntryStore, marker: bytes | None) -> Self:
-        """Create the duplicate filter from the saved ids of entries made from buffered writes."""
+        """
+        Load the filter that keeps a change of signing key from logging the same write twice.
+
+        *marker* lists the entries built from writes that were still waiting to enter the log when
+        the key changed. Only those are checked against the previous key's log.
+        """
         ids, until, oldest = _decode_marker(marker)
         return cls(entry_store, frozenset(ids), until, oldest)
 
     def remaining(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
         """
-        Return the operations of an old key's *entry* that need rewriting, with their indexes.
+        Return the (index, operation) pairs of *entry* to copy to the log of a new signing key.
 
-        Unparseable operations are omitted, and so are buffered writes that the old log already
-        contains.
+        *entry* was signed with this node's previous key. Unparseable operations are omitted. So are
+        writes that seemed unlogged when the key changed, but that the previous key's log turns out
+        to contain.
         """
         operations = parsed_operations(data)
         if entry.id not in self.ids:
@@ -84,7 +91,11 @@ class SealedRowFilter:
         return [(at, op) for at, op in operations if at not in duplicates]
 
     def _log_of(self, author: NodeKey) -> SealedWrites:
-        """Index the field writes in an old key's valid log entries. Cost: O(recent entries)."""
+        """
+        Index the field writes validly logged under a signing key that this node used before.
+
+        Cost: O(recent entries).
+        """
         sealed = self._sealed.get(author)
         if sealed is None:
             sealed = self._sealed[author] = SealedWrites()
@@ -106,10 +117,10 @@ def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
     """
-    Pack buffered writes into entries signed by the old key, numbered from *after* + 1.
+    Pack a node's not yet logged writes into log entries, before its signing key is replaced.
 
-    The entries are never sent. They only carry the writes until these are rewritten under the
-    node's new key.
+    The entries are signed with the outgoing key *old* and numbered from *after* + 1, but never
+    sent. This form lets the writes be copied to the new key's log by the same code as real entries.
     """
     group: list[Row] = []
     size = 0
@@ -146,15 +157,16 @@ def encode_row_marker(
     meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]
 ) -> bytes:
     """
-    Encode, for a key change, which of the entries to rewrite were made from buffered writes.
+    Encode which entries need a duplicate check when they are copied to a new signing key's log.
 
-    The result is stored under `META_STRANDED_ROWS`, and used to skip writes that are already in the
-    log.
+    These are the entries built from writes that were saved locally but not yet logged. If the node
+    was restored from a copy, peers may have those writes already. The result is stored under
+    `META_STRANDED_ROWS`.
 
     Args:
         meta: The metadata of the old data directory.
         rows: The entries made from its buffered writes.
-        stranded: All entries that may need rewriting under the new key.
+        stranded: All entries that may have to be copied to the new key's log.
     """
     before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)
@@ -174,9 +186,11 @@ def encode_row_marker(
 
 def _decode_marker(marker: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
     """
-    Decode the ids of the entries made from buffered writes, and two timestamps that limit them.
+    Decode the stored list of entries to check for duplicates after a change of signing key.
 
-    An unreadable value yields no ids, so that no write is dropped as a duplicate.
+    Return their ids, the timestamp up to which their writes may come from a restored backup, and
+    the timestamp of their oldest write. An unreadable value yields no ids, so that no write is
+    dropped as a duplicate.
     """
     try:
         value = decode(marker, size_max=len(marker)) if marker else None

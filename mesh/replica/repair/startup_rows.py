@@ -46,7 +46,7 @@ CoalescingKey = tuple[bytes, WorknodeId, CellKey]
 
 @define
 class SealedWrites:
-    """An index of the field writes in this node's log, used to detect duplicate buffered writes."""
+    """An index of the field writes in this node's log, used to avoid logging one of them twice."""
 
     latest: dict[CoalescingKey, int] = field(factory=dict)
     writes: set[tuple[CoalescingKey, int, bytes]] = field(factory=set)
@@ -56,7 +56,7 @@ class SealedWrites:
         self.writes.add((key, stamp, encode(value)))
 
     def has(self, key: CoalescingKey, stamp: int, value: Value, *, may_be_coalesced: bool) -> bool:
-        """Whether the log contains this buffered write, unchanged or merged with later ones."""
+        """Whether the log already has this buffered write, as is or merged with later ones."""
         # A later write by the same session to the same cell either coalesced with this one or was
         # sealed after it, because each key is sealed in timestamp order.
         if may_be_coalesced and key[2][2] != LOG:
@@ -85,9 +85,11 @@ def load_rows(reader: LogReader) -> PendingRows:
 @define
 class StartupRows:
     """
-    Holds back the buffered writes found at start-up until a peer shows that they are new.
+    Keeps writes saved but not logged by the node's last run out of the log until it is safe.
 
-    If the node was restored from a copy, they may already be in its log on other nodes.
+    If the node was restored from a backup, it may have logged them after the backup was made, and
+    logging them again would apply them twice. They wait until a peer's copy of this node's log
+    shows nothing that is missing locally.
     """
 
     entry_store: EntryStore
@@ -111,10 +113,10 @@ class StartupRows:
         now: Now,
     ) -> StartupRows:
         """
-        Decide at start-up whether the stored buffered writes must wait for a peer's report.
+        Decide whether writes that the node's last run saved but did not log can be logged now.
 
-        They may be duplicates if the node was restored from a copy. In a mesh with no other member
-        they do not wait.
+        If the node was restored from a backup, peers may have them already. So they wait until a
+        peer reports how much of this node's log it has, unless the mesh has no other member.
         """
         startup_rows = cls(entry_store, author, pending)
         mark = reader.meta(META_EARLY)
@@ -140,9 +142,10 @@ class StartupRows:
 
     def note_peer_heads(self, heads: Sequence[SignedHeader | None]) -> None:
         """
-        Stop holding back start-up writes when a peer's copy of our log has nothing new.
+        Allow writes left unlogged by the last run into the log, if a peer rules out duplicates.
 
-        *heads* are the peer's latest entries of this node's logs. All must be stored locally.
+        *heads* are the latest entries that the peer has of this node's logs. The caller has checked
+        that all are stored locally, which shows that this node is not an outdated backup.
         """
         lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
@@ -151,11 +154,20 @@ class StartupRows:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether writes buffered before start-up still await a peer's proof that they are new."""
+        """
+        Whether writes left unlogged by the node's last run may still turn out to be duplicates.
+
+        They may if the node was restored from a backup. That is ruled out once a peer has no more
+        of this node's log than the node itself.
+        """
         return bool(self.pending.startup_until or self.pending.early)
 
     def release(self) -> None:
-        """Stop holding back the writes buffered before start-up, so that they enter the log."""
+        """
+        Let writes that the node's last run saved on disk, but did not log, enter the log.
+
+        They were delayed in case the node was restored from a backup and had logged them already.
+        """
         if self.is_waiting:
             self.pending.startup_until = self.old_until = 0
             self.pending.early.clear()
@@ -163,7 +175,11 @@ class StartupRows:
             self.pending.due_ms = 0 if self.pending.rows else None
 
     def note_log_recovered(self) -> None:
-        """Index the writes in this node's recovered log, to detect duplicate buffered writes."""
+        """
+        Index the writes in the log that this restored node has downloaded again from peers.
+
+        The index keeps writes that look unlogged in the restored data from being logged twice.
+        """
         self._sealed = SealedWrites()
         if not self.is_waiting and not self.pending.rows:
             return
@@ -180,7 +196,12 @@ class StartupRows:
                 self._sealed.add(key, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
-        """Return the body of a log entry to re-append, minus writes that the recovered log has."""
+        """
+        Return the body of an unsent log entry without the writes that would be duplicates.
+
+        A node restored from a backup downloads its own log from peers, and then appends its unsent
+        entries again. The downloaded log may already contain some of their writes.
+        """
         data = self.entry_store.data_of(entry) if entry.id in self.pending.early else None
         sealed = self._sealed
         if data is None or sealed is None:
@@ -199,9 +220,10 @@ class StartupRows:
 
     def recovered(self) -> list[Record]:
         """
-        After log recovery, drop the buffered writes that the log has, and release the rest.
+        Sort out a restored node's unlogged writes, once it has its own log back from peers.
 
-        Return the records to persist.
+        Those that the log already contains are deleted, and the rest may now be appended to it.
+        Return the database changes to commit.
         """
         sealed, until = self._sealed or SealedWrites(), self.old_until
         slots = [
@@ -220,9 +242,10 @@ def local_writes(
     entry: Entry, data: Data | None
 ) -> Iterator[tuple[int, CoalescingKey, int, Value]]:
     """
-    Yield (index, merge key, timestamp, value) for each bufferable write in a log entry.
+    Yield a log entry's register writes, increments and appends, for duplicate detection.
 
-    These are register writes, increments and appends.
+    Only these types can wait in the local write buffer, and so be logged twice after a restore.
+    Each result is (index, (agent session, item, field), timestamp, value).
     """
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None

@@ -66,7 +66,8 @@ class Authorization:
     """
     Whether one operation is permitted: valid, rejected with a reason, or undecided.
 
-    If it is undecided, `missing` is the tree item whose creation must arrive first.
+    It is undecided if the tree item `missing` has not been replicated here yet, so that the
+    operation cannot be placed inside or outside the subtrees that its author may write.
     """
 
     verdict: Verdict
@@ -147,7 +148,7 @@ def authorize_op(
     op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, origins: Origins
 ) -> Authorization:
     """
-    Check one operation of a valid log entry against the permissions and scope of its grant.
+    Check that a log entry's grant permits one of its operations, on the item it targets.
 
     Returns:
         `COUNTS` if it is permitted; `VOID` with a reason if not; or `UNDECIDED` with a tree item

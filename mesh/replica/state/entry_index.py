@@ -169,9 +169,11 @@ class EntryTable:
 
     def begin_after(self, past: PagedEntries) -> None:
         """
-        Make an empty table continue after the on-disk entries in *past*.
+        Initialize this empty table of log entry metadata with the older rows on disk (*past*).
 
-        The caller must fill the columns `lanes`, `verdicts` and `required` for them.
+        New rows are numbered after those. The caller must fill the in-memory columns for the older
+        rows: each entry's log type (`lanes`), validity (`verdicts`) and whether all replicas must
+        store it (`required`).
         """
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
@@ -228,9 +230,10 @@ class EntryTable:
 
     def paged(self, contents: PageDirectory) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
         """
-        Encode the rows that are not in a full disk page yet, and list them in *contents*.
+        Encode this log entry index as fixed-size pages for disk, skipping full ones already saved.
 
-        Return the newly filled pages with their numbers, and the last, partly filled page.
+        The pages are registered in the directory *contents*. Return the newly filled pages with
+        their numbers, and the last, partly filled page.
         """
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:
@@ -243,7 +246,7 @@ class EntryTable:
 
     def page_out(self, keep: Container[int]) -> dict[NodeKey, int]:
         """
-        Free the memory of the table rows whose pages a committed snapshot has saved to disk.
+        Free the memory of the log entry metadata that a committed snapshot has saved to disk.
 
         Args:
             keep: Numbers of log entries that are often looked up by id, and so stay in memory.
@@ -276,7 +279,12 @@ class EntryTable:
                 yield n
 
     def set_verdict(self, n: int, verdict: Verdict, reason: Reason) -> None:
-        """Record whether log entry *n* is valid, and whether only because a member restored it."""
+        """
+        Record whether log entry *n* is valid, and whether it is so only by adoption.
+
+        Adoption means that another member vouched for an otherwise rejected entry, such as one by a
+        revoked author, so that it is checked against that member's permissions.
+        """
         self.verdicts[n] = verdict
         if reason is Reason.ADOPTED:
             self.adopted.add(n)

@@ -170,9 +170,11 @@ class EntryStore:
 
     def expect(self, ids: Iterable[bytes]) -> None:
         """
-        Mark log entries to be accepted on arrival even if their author's log is full.
+        Exempt these log entries, requested from a peer, from the storage limit of their log.
 
-        Only the latest `EXPECTED_MAX` ids are kept.
+        Only a limited number of an author's conflicting or unauthorized entries are stored. Those
+        on the branch of a forked log that was chosen as valid must be accepted regardless. Only the
+        latest `EXPECTED_MAX` ids are kept.
         """
         for entry_id in ids:
             self.expected.pop(entry_id, None)
@@ -214,9 +216,10 @@ class EntryStore:
 
     def settle(self, n: int, entry: Entry, data: Data | None, *, wall_ms: int) -> None:
         """
-        Decide whether newly stored log entry *n* is valid, and apply it unless future-dated.
+        Decide whether newly stored log entry *n* is valid, and if so apply it to the tree.
 
-        The parents of the items that it creates are recorded even if it is invalid.
+        It is delayed if its timestamp is too far ahead of the local clock. The parents of the items
+        that it creates are recorded even if it is invalid.
         """
         header = entry.header
         if self.ledger.requires(header, entry.id):
@@ -254,7 +257,7 @@ class EntryStore:
     # -- parking --------------------------------------------------------------------------------
 
     def wake_parked(self, wall_ms: int) -> int:
-        """Apply the future-dated (parked) log entries that are now due. Return how many."""
+        """Apply the log entries delayed for clock skew that are now due. Return how many."""
         table = self.table
         due = []
         while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
@@ -270,11 +273,17 @@ class EntryStore:
         return len(due)
 
     def next_wake_ms(self) -> int | None:
-        """Return the wall time in ms at which the next future-dated log entry can be applied."""
+        """Return the wall time in ms when the next entry delayed for clock skew is due."""
         return milliseconds(self._parked_heap[0][0]) - SKEW_MS_MAX if self._parked_heap else None
 
     def note_parked(self) -> list[Record]:
-        """Return a record that saves the earliest future-dated entry's timestamp, if it changed."""
+        """
+        Return the database update, if any, for the earliest timestamp of the delayed log entries.
+
+        An entry dated too far ahead of the local clock is stored but not applied (parked) until
+        time catches up. The saved timestamp tells the next start-up which entries still need
+        events.
+        """
         least = self._parked_heap[0][0] if self._parked_heap else 0
         if least == self.parked_from:
             return []
@@ -284,19 +293,30 @@ class EntryStore:
     # -- places ---------------------------------------------------------------------------------
 
     def schedule_displacement_check(self, mono_ms: int) -> None:
-        """Schedule a check for tree items relocated by concurrent moves, if any moves arrived."""
+        """If tree items were moved, schedule a check for moves undone by conflicting ones."""
         if self.displacement_due_ms is None and self.store.may_displace:
             pause_ms = DISPLACEMENT_CHECK_MS + self.store.move_count // _MOVES_PER_MS
             self.displacement_due_ms = mono_ms + pause_ms
 
     def wake(self, now: Now) -> None:
-        """Apply future-dated log entries and report relocated tree items, if either is due."""
+        """
+        Run the two timed jobs of the entry store, if their time has come.
+
+        One applies log entries that were delayed because their author's clock ran ahead. The other,
+        which is rate-limited, notifies subscribers of tree items whose move was undone by a
+        conflicting concurrent move.
+        """
         self.wake_parked(now.wall_ms)
         if self.displacement_due_ms is not None and self.displacement_due_ms <= now.mono_ms:
             self.report_displaced()
 
     def report_displaced(self) -> None:
-        """Queue update events for tree items that concurrent moves have relocated unreported."""
+        """
+        Queue update events for tree items whose move was undone or skipped to avoid a cycle.
+
+        A concurrent move that arrives late can cause this. It is not a write to those items, so
+        subscribers would otherwise not learn that their parent has changed.
+        """
         self.displacement_due_ms = None
         hlc = self.clock.last
         self.fold.drafts += [correction(node, hlc) for node in self.store.displaced()]
@@ -355,9 +375,12 @@ class EntryStore:
 
     def _update_required(self, change: Change) -> tuple[list[int], list[int]]:
         """
-        Recompute which data entries all replicas must store, after a fork or permission change.
+        Recompute which entries all replicas must store, after a log fork or permission change.
 
-        Return the numbers of the entries that became required, and of those that no longer are.
+        An entry is required unless its author has no valid grant, it is on a losing branch of a
+        forked log, or it follows the point at which its log was closed for too many unauthorized
+        entries. Return the numbers of the entries that became required, and of those that ceased to
+        be.
         """
         authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
@@ -376,9 +399,11 @@ class EntryStore:
 
     def drop_if_not_required(self, n: int) -> set[WorknodeId]:
         """
-        If peers need not store local log entry *n* after all, forget the items that it created.
+        Forget the items created by this node's log entry *n*, if peers will not replicate it.
 
-        Return the tree items to rebuild.
+        Peers need not store an entry whose author has no valid grant, or whose log has forked or
+        been closed. All replicas must agree on which items exist, so this one must not rely on it
+        either. Return the tree items to rebuild.
         """
         if self.ledger.requires(self.table.header(n), self.table.ids[n]):
             return set()
@@ -387,9 +412,10 @@ class EntryStore:
 
     def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
         """
-        Forget the item creations that only the log entries *lost* record.
+        Forget the tree items that were created only by the log entries numbered in *lost*.
 
-        Return the tree items to rebuild.
+        A fork or revocation has excluded those entries from replication. Return the tree items to
+        rebuild.
         """
         # Decode one body at a time: a lane may be long, and decoding expands it 17 times.
         gone = {node for n in lost for node in self._created_in(n)}
@@ -402,7 +428,12 @@ class EntryStore:
         return (node for node, _ in origins_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
-        """Return the log entries whose validity may differ because their log's cutoff has moved."""
+        """
+        Return the log entries between the old and the new position at which a log is closed.
+
+        An author's log is closed after too many unauthorized entries. A new grant or revocation can
+        move that position, and so change the validity of the entries in between.
+        """
         ended = zip(change.ended, change.between, strict=True)
         return [n for key, (low, high) in ended for n in self._from(*key, low + 1, high)]
 

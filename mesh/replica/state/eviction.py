@@ -24,7 +24,7 @@ _STEP_RECORDS: Final = 32
 
 def prepare_snapshot(entry_store: EntryStore) -> Iterator[None]:
     """
-    Evict finished tasks from memory and pack changed items, in preparation for a snapshot.
+    Prepare a snapshot: serialize changed tree items, and mark finished tasks to leave memory.
 
     It yields after each short step, so that the caller can do other work in between.
     """

@@ -30,10 +30,10 @@ _NOTHING: Final = frozenset[WorknodeId]()
 @define
 class Coverage:
     """
-    A cache of the tree items known to lie within each grant's scope.
+    A cache of the tree items known to lie in the subtrees that each permission grant covers.
 
-    Scope depends on where an item was created, which never changes, so a positive result is
-    permanent. Negative results are not cached.
+    This depends on the parent under which an item was created, not on later moves, so a positive
+    result is permanent. Negative results are not cached.
     """
 
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
@@ -41,7 +41,7 @@ class Coverage:
 
     def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], origins: Origins) -> bool:
         """
-        Whether all these tree items are within a grant's scope.
+        Whether all these tree items were created inside the subtrees that a grant covers.
 
         Cost: O(items), and O(tree depth) for each one that is not cached.
         """

@@ -139,13 +139,17 @@ class Fold:
         return len({op for ops in self.waiting.values() for op in ops if should_apply(op[0])})
 
     def learn_origins(self, data: Data | None) -> None:
-        """Record the parent and key (origin) of each item that a log entry tries to create."""
+        """
+        Record the original parent of each tree item that a log entry tries to create.
+
+        The bytes from which the item's id was derived are recorded too. Permission checks use both.
+        """
         for node, payload in origins_in(data):
             self.learn_origin(node, payload)
 
     def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Forget the creation records (origins) of these items. Return the items to rebuild.
+        Forget where these tree items were created. Return the items to rebuild.
 
         This happens only when a fork or revocation drops all log entries that create an item. Cost:
         O(descendants + moves).
@@ -159,7 +163,12 @@ class Fold:
         return touched
 
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
-        """Record a new item's parent and key (origin), and retry operations that waited for it."""
+        """
+        Record where a new tree item was created, and retry operations that waited to learn that.
+
+        The record (origin) is the parent's id plus the unique bytes from which the item's id was
+        derived. Permission checks need it to tell which subtree the item is in.
+        """
         birth = Origin(payload.parent, payload.key_class, payload.key)
         if self.store.add_origin(node, birth):
             self._wake(node)
@@ -179,11 +188,13 @@ class Fold:
 
     def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
         """
-        Make operations waiting for item *node* wait for its nearest unknown ancestor instead.
+        Once item *node* has arrived, requeue its waiting operations on its missing ancestor.
 
-        Return False if there is none, or if a grant's scope lies in between, so that they must be
-        authorized again. Without this shortcut, a member could queue thousands of operations at the
-        bottom of a long ancestor chain, and have them rechecked for each ancestor that it reveals.
+        Operations wait until their item's parent chain has arrived, to check that it lies in a
+        permitted subtree. Return False if the known chain now reaches the root or a granted
+        subtree, so that they must be checked again. Without this shortcut, a member could queue
+        thousands of operations at the bottom of a long chain, and have them rechecked for each
+        ancestor that it reveals.
         """
         if self._stops is None:
             stops = {self.origins.root}
@@ -378,7 +389,12 @@ class Fold:
         self._due.update(nodes)
 
     def fold_due(self, hlc: int) -> None:
-        """Rebuild the scheduled tree items from the log, and queue update events dated *hlc*."""
+        """
+        Rebuild from the log the tree items that `fold_later` has marked as out of date.
+
+        Items are marked when a write to them becomes valid or invalid. Update events with the
+        timestamp *hlc* are queued for subscribers.
+        """
         if self._due:
             due, self._due = self._due, set()
             self.fold_again(due)
@@ -390,8 +406,8 @@ class Fold:
         """
         Clear these tree items and rebuild them from the valid log entries.
 
-        Only the entries in `unreported` produce events. Cost: O(entries that affect the items);
-        each is read once.
+        Subscribers get change events only for entries that are applied for the first time
+        (`unreported`). Cost: O(entries that affect the items); each is read once.
         """
         again = set(nodes)
         self.store.clear_all(sorted(again))

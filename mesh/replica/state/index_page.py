@@ -100,7 +100,11 @@ class TablePage:
         return self.hlcs[row]
 
     def written(self) -> dict[NodeKey, array[int]]:
-        """Return the rows of this index page's data entries, by author. Cost: O(rows), once."""
+        """
+        Return, by author, the rows of this log index block whose entries write to tree items.
+
+        Cost: O(rows), once.
+        """
         if not self._written:
             rows = [array("H") for _ in self.names]
             for row, (author, lane) in enumerate(zip(self.authors, self.lanes, strict=True)):
@@ -112,7 +116,11 @@ class TablePage:
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:
-        """Return the row numbers of this page's log entries written under the grant *leaf*."""
+        """
+        Return the rows in this block of the log index whose entries cite the grant *leaf*.
+
+        Each log entry names, by id, the permission grant that it was written under.
+        """
         return [row for row, at in enumerate(self.leaves) if self.names[at] == leaf]
 
 

@@ -186,9 +186,11 @@ def _set_verdicts(
     entry_store: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()
 ) -> None:
     """
-    Decide the validity of the log entries after number *after* and of those in *again*.
+    At start-up, check stored log entries against grants, revocations and forks.
 
-    New entries that are dated in the future are deferred.
+    This covers the entries after number *after*, which the snapshot lacks, and the older ones
+    numbered in *again*, whose validity newer grants may have changed. New entries dated too far
+    ahead of the clock are marked to be applied later.
     """
     table = entry_store.table
     if after:
@@ -204,7 +206,11 @@ def _set_verdicts(
 
 
 def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
-    """Advance the HLC past the log entries up to number *until*, deferring future-dated ones."""
+    """
+    Advance the hybrid logical clock past the log entries up to number *until*.
+
+    Entries dated too far ahead of the wall clock are instead marked to be applied later.
+    """
     # Timestamps increase along a chain, and no lane has forked.
     lanes = (entry_store.ledger.lane(*key) for key in entry_store.ledger.lanes())
     table, last = entry_store.table, max(lane.stamp for lane in lanes if lane is not None)

@@ -23,7 +23,9 @@ from mesh.worknode.task_state import Step
 @define
 class OwnClaims:
     """
-    Tracks this node's unfinished, unreleased task claims, and which of them it has lost.
+    Tracks this node's task claims that have no result or release in the log.
+
+    A claim is lost if it no longer holds the task, as when a competing claim has won.
 
     Cost: O(items changed since the last update).
     """
@@ -43,7 +45,7 @@ class OwnClaims:
         self._changed.update(nodes)
 
     def refresh(self) -> None:
-        """Update the sets of open and lost claims for the tasks changed since the last call."""
+        """Recheck which changed tasks this node has unfinished claims on, and still holds."""
         for node in self._changed:
             self.open.discard(node)
             self.lost.discard(node)
@@ -79,7 +81,12 @@ class OwnClaims:
         ]
 
     def take_lost(self) -> list[tuple[WorknodeId, Step]]:
-        """Return (task id, claim) for this node's lost claims to release, once per loss."""
+        """
+        Return (task id, claim), once, for this node's claims that no longer hold their task.
+
+        A competing claim won, for example. The caller logs a release for each, because a late log
+        entry could otherwise make it win again after its agent has stopped.
+        """
         nodes, self.lost = sorted(self.lost), set()
         return [
             (node, claim)

@@ -48,7 +48,12 @@ class PageDirectory:
     cited: dict[bytes, list[int]] = field(factory=dict)
 
     def add(self, page: TablePage) -> bytes:
-        """List the index page that follows the full ones in the directory; return its encoding."""
+        """
+        Register the next fixed-size block (*page*) of the log entry index; return its bytes.
+
+        This directory records which authors and grants occur in each block, so that lookups read
+        only the blocks that they need. A partly filled block can be registered again as it grows.
+        """
         number, data = len(self.full), page.encode()
         for author, rows in page.written().items():
             seqs, pages = self.starts.setdefault(author, ([], []))
@@ -106,7 +111,11 @@ class PagedEntries:
         return zlib.crc32(self.read(number)) == self.contents.full[number].checksum
 
     def grow_to(self, count: int) -> None:
-        """Extend the on-disk index to log entry *count*, the last one of a saved full page."""
+        """
+        Record that the metadata of log entries 1 to *count* can now be read from disk.
+
+        It is saved in blocks (pages) of `PAGE_ENTRIES` entries, and *count* must be the end of one.
+        """
         self.count, self.partial = count, None
 
     def decode(self, number: int, data: bytes) -> TablePage:
@@ -172,5 +181,5 @@ class PagedLane:
 
 
 def numbers_of(page: int) -> range:
-    """Return the range of log entry numbers that a full page of the entry index covers."""
+    """Return the log entry numbers that block number *page* of the on-disk log index covers."""
     return range(page * PAGE_ENTRIES + 1, (page + 1) * PAGE_ENTRIES + 1)

@@ -84,9 +84,11 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
 @frozen
 class Basis:
     """
-    The status of each log entry when a snapshot was taken: valid, required or future-dated.
+    The status of each log entry when a snapshot was taken.
 
-    If an entry's status has changed since, the items that it wrote must be rebuilt.
+    That is whether it was valid, whether all replicas had to store it (`required`; not so on the
+    losing branch of a fork, for example), and whether it was delayed for clock skew (`parked`). If
+    an entry's status has changed since, the items that it wrote must be rebuilt.
     """
 
     verdicts: bytes

@@ -124,9 +124,9 @@ def _restore_ledger(entry_store: EntryStore) -> None:
 
 def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
     """
-    Return, by author, the sequence numbers of invalid data entries and of restored ones.
+    Return, by author, the sequence numbers of data log entries that are invalid or adopted.
 
-    An entry is restored (adopted) if it is valid only because another member vouched for it.
+    An adopted entry is valid only because another member vouched for it.
     """
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[NodeKey, list[int]] = {}
@@ -137,7 +137,11 @@ def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
 
 
 def _positions_of(column: bytearray, value: int) -> Iterator[int]:
-    """Yield the log entry numbers at which a per-entry byte *column* has a rare *value*."""
+    """
+    Yield the indexes, from 1, at which *column* equals *value*; fastest if there are few.
+
+    *column* has one byte of metadata per log entry, such as its validity.
+    """
     n = 0
     while (n := column.find(value, n + 1)) > 0:
         yield n

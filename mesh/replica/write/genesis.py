@@ -121,6 +121,8 @@ def member_grant(
     """
     Return the membership grant for *node_key*, signed with the key in an invitation ticket.
 
+    An invitation contains a temporary private key that is allowed to admit members.
+
     Raises:
         Denied: The ticket's chain of grants does not allow it, so every peer would reject it.
     """

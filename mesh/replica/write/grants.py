@@ -51,10 +51,11 @@ def scopes_under(
     authority: Authority, nodes: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
     """
-    Return grant scopes for these subtrees, each with its path from a scope of *authority*.
+    Describe the subtrees that a new grant will cover, relative to its parent grant *authority*.
 
-    The path follows the parents under which items were created. None if a subtree is outside the
-    authority's scopes.
+    Each description (scope) has the path down from a subtree that the parent grant covers, so that
+    peers can verify containment without the tree. Paths follow the parents under which items were
+    created. None if a subtree is outside the parent grant.
     """
     scopes = []
     for node in nodes:

@@ -62,7 +62,12 @@ class Group:
         )
 
     def cite(self, dots: Sequence[Dot]) -> tuple[WireDot, ...]:
-        """Convert local operation ids (dots) to their wire form, adding references as needed."""
+        """
+        Encode local operation ids (*dots*) as (entry reference, operation index) pairs.
+
+        An entry reference is a position in this batch's list of other log entries' ids, or 0 for
+        the batch itself. Ids that are not in that list yet are appended to it.
+        """
         return tuple(sorted((self._reference(dot_entry(at)), dot_index(at)) for at in dots))
 
     def _reference(self, n: int) -> int:

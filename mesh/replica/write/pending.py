@@ -52,7 +52,7 @@ class Row:
 
     @property
     def coalescing_key(self) -> tuple[str, WorknodeId, CellKey]:
-        """The key by which buffered writes are merged: agent session, Worknode and field."""
+        """The (agent session, tree item, field); buffered writes that share it are merged."""
         return self.session, *self.cell
 
     def encode(self) -> bytes:
@@ -63,7 +63,11 @@ class Row:
         return encode((self.session, self.hlc, kind, write.node, write.ns, write.name, value))
 
     def operation(self, age: int) -> Op:
-        """Convert the buffered write to an operation of a log entry dated *age* HLC ticks later."""
+        """
+        Convert this saved but not yet logged field write to an operation for a log entry.
+
+        *age* is the entry's timestamp minus the write's, so that the write keeps its original time.
+        """
         match self.write:
             case SetRegister(node=node, ns=ns, name=name, value=value):
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
@@ -101,9 +105,10 @@ def decode_row(data: bytes) -> Row:
 @define
 class PendingRows:
     """
-    The local writes that are durable but not in the log yet, each under a slot number.
+    The local writes that are saved on disk but not in the replicated log yet.
 
-    Repeated writes to a field are merged here, so that they cost one log operation.
+    Each has an increasing row id (slot). Repeated writes to a field are merged here, so that they
+    cost one log operation.
     """
 
     rows: dict[int, Row] = field(factory=dict)
@@ -130,7 +135,12 @@ class PendingRows:
         return min((due for due in dues if due is not None), default=None)
 
     def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
-        """Set when a new buffered write must enter the log; later for a (soft) progress report."""
+        """
+        Set the deadline by which a locally saved write must be appended to the replicated log.
+
+        *is_soft* marks an update of a task's progress field. It gets a later deadline, because
+        peers learn the value by gossip in the meantime.
+        """
         if is_soft:
             # Each has its own deadline, so a task that ends in time never needs an extra entry.
             self.soft.setdefault(slot, now_ms + SOFT_FLUSH_MS)
@@ -163,16 +173,16 @@ class PendingRows:
         return progress
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
-        """Load buffered writes from their stored (slot, encoded write) pairs."""
+        """Load the saved but not yet logged writes from (row id, encoded write) pairs."""
         for slot, data in stored:
             self._put(slot, decode_row(data))
             self.next_slot = slot + 1
 
     def add(self, row: Row) -> tuple[int, Row]:
         """
-        Buffer a write, merged into the same session's earlier one to that field if possible.
+        Buffer a write for the log, merging it with the agent's last one to that field if it can.
 
-        Return its slot number and the write to store there.
+        Return the id of its database row (slot), and the write to store in that row.
         """
         if not isinstance(row.write, Append):
             for slot in self._by_node.get(row.write.node, ()):
@@ -211,7 +221,12 @@ class PendingRows:
         return node in self._by_node
 
     def has_startup_rows(self) -> bool:
-        """Whether any writes buffered before the node started are still held back from the log."""
+        """
+        Whether writes that the node's last run saved on disk are still kept out of the log.
+
+        They wait for a peer to confirm that they were not logged already, as they may have been if
+        the node was restored from a backup.
+        """
         return self.startup_until > 0 and min(self.rows, default=INT_MAX) <= self.startup_until
 
     def last_hlc(self) -> int:
@@ -228,9 +243,10 @@ class PendingRows:
         """
         Remove and return the buffered writes to append to the log: all, or those to items *only*.
 
-        Writes held back since start-up come first, and only if *with_startup_rows* is set.
-        Otherwise they stay, together with later writes to the same fields, which must be appended
-        in timestamp order. The rest is sorted by session and slot.
+        Writes left by the node's last run, which may be duplicates after a backup restore, come
+        first, and only if *with_startup_rows* is set. Otherwise they stay, together with later
+        writes to the same fields, to keep timestamp order. The rest is sorted by agent session,
+        then by row id (slot).
         """
         until = self.startup_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
@@ -245,7 +261,11 @@ class PendingRows:
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
-        """Return records that delete buffered writes, to commit with their new log entry."""
+        """
+        Return the database changes that delete buffered writes now contained in a log entry.
+
+        They must be committed together with that entry.
+        """
         records: list[Record] = [DeletePending(tuple(slots))]
         if min(slots) <= self.startup_until:
             assert max(slots) <= self.startup_until, "start-up writes get a separate entry"
@@ -256,7 +276,7 @@ class PendingRows:
         return records
 
     def drop(self, slots: list[int]) -> None:
-        """Remove the buffered writes with these slot numbers from memory."""
+        """Remove the buffered writes with these database row ids (*slots*) from memory."""
         for slot in slots:
             node = self.rows.pop(slot).write.node
             self.soft.pop(slot, None)

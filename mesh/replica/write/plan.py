@@ -155,7 +155,11 @@ class Planner:
         return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
     def origin_of(self, node: WorknodeId) -> Origin | None:
-        """Return the parent and key with which an item was created, perhaps by this request."""
+        """
+        Return an item's original parent and the unique bytes (key) from which its id was derived.
+
+        The item may be one that this request creates. None if it is unknown.
+        """
         return self.fresh.get(node) or self.store.origins.get(node)
 
     def _check_create(self, write: Create) -> None:
@@ -204,7 +208,12 @@ class Planner:
             )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Origin]:
-        """Return the id of the tree item that a write creates, and its parent and key (origin)."""
+        """
+        Return the id of the tree item that a write creates, and the inputs hashed to get it.
+
+        Those (the origin) are the parent's id and a key: bytes chosen by the caller, or else the
+        author's public key plus a nonce.
+        """
         if write.shared_key is not None:
             origin = Origin(write.parent, CLASS_SHARED, write.shared_key)
         else:

@@ -56,7 +56,11 @@ def _is_confined(issued: AuthorityEntry) -> bool:
 
 
 def _has_role(issued: AuthorityEntry) -> bool:
-    """Whether an agent session's grant has fewer permissions than its node's, delegation aside."""
+    """
+    Whether a node's grant to one of its local agents withholds any of the node's permissions.
+
+    The permission to delegate is not counted, because agents do not get it by default.
+    """
     if issued.under is None or issued.confers is None:
         return False
     return bool(issued.under.perms & ~issued.confers.perms & ~DELEGATE)
@@ -93,7 +97,11 @@ class SessionGrants:
         return own_log is not None and own_log.fork_seq is not None
 
     def end_reason(self, lane: int) -> str:
-        """Return why peers accept no more entries in this node's log *lane*; empty if they do."""
+        """
+        Return why peers accept no more entries in one of this node's logs; empty if they do.
+
+        *lane* selects the log: that of permission changes, or that of writes to items.
+        """
         if lane == LANE_DATA:
             return ENDED if self.entry_store.ledger.end(self.author, lane) is not None else ""
         return FULL if self.tip(lane)[0] >= self.entry_store.ledger.authority_seq_max else ""
@@ -303,7 +311,11 @@ class SessionGrants:
         return grant
 
     def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:
-        """Whether the restrictions on *under* and its parent grants allow issuing *grant* now."""
+        """
+        Whether this node may now issue *grant* as a delegation of its own grant *under*.
+
+        This checks the restrictions of *under* and of the grants from which that was delegated.
+        """
         seq, prev = self.tip(LANE_AUTHORITY)
         hlc = self.stamp_ms(now) << COUNTER_BITS
         header = Header(

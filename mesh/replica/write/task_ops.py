@@ -152,9 +152,10 @@ class TaskOpPlanner:
 
     def echo(self, node: WorknodeId, index: int) -> Op:
         """
-        Return a write of the task's status field that mirrors task operation number *index*.
+        Return a write of a task's status field, to follow a claim, release or result of the task.
 
-        Older nodes read only that field, not claims and results.
+        *index* is that operation's position in the same log entry. Nodes of older versions read
+        only the status field, not claims and results.
         """
         status = self.store.task_state(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))

@@ -150,7 +150,11 @@ class Writer:
         return effects
 
     def write_barrier(self, lane: int = LANE_DATA) -> str:
-        """Return why this node must not append to its log *lane*, or "". Forks are not checked."""
+        """
+        Return why this node must not append to its permission or data log (*lane*), or "".
+
+        Whether that log has forked is not checked.
+        """
         return self.blocked or self.session_grants.end_reason(lane)
 
     def may_write(self, lane: int) -> None:
@@ -178,9 +182,10 @@ class Writer:
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
     ) -> list[Effect]:
         """
-        Ensure that a write batch with enough room is open for this grant and agent session.
+        Ensure that a batch is open to collect an agent's next writes into one log entry.
 
-        An open batch that does not fit is first signed and appended to the log.
+        An entry has one agent *session* and cites one signed permission (*authority*). If the open
+        batch has different ones, or too little room, it is first signed and appended to the log.
         """
         effects: list[Effect] = []
         if self.group is not None and not self.group.fits(authority, session, writes, size):
@@ -303,7 +308,12 @@ class Writer:
         return set(filter(self.pending.touches, nodes))
 
     def _entries_ahead(self, request: Submit) -> int:
-        """Return how many log entries may at most be appended before this request's own."""
+        """
+        Return a worst-case estimate of the log entries appended before this request's own.
+
+        These are the open batch and, if the request touches an item with buffered writes, one entry
+        for each buffered write.
+        """
         rows = len(self.pending) if self._overlays(request) else 0
         return rows + (self.group is not None)
 
@@ -317,9 +327,10 @@ class Writer:
         """
         Append buffered writes to the log with their timestamps: all, or those to items *only*.
 
-        Writes buffered before start-up may be duplicates if the node was restored from a copy, so
-        they wait for a peer's report unless *with_startup_rows* is set. They then get separate
-        entries, which are marked for a later duplicate check.
+        Writes left by the node's last run may be duplicates if it was restored from a backup.
+        Unless *with_startup_rows* is set, they wait until a peer shows that it has no entries of
+        this node that are missing locally. If it is set, they get separate entries, marked for a
+        later duplicate check.
         """
         if self.write_barrier():
             self.pending.unschedule()
@@ -369,7 +380,7 @@ class Writer:
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
         """
-        Sign a grant and append it to this node's log. Return the effects and the grant's id.
+        Sign a grant and append it to this node's log. Return the I/O actions and the grant's id.
 
         Raises:
             Denied: No grant of this node can delegate these permissions.
@@ -411,9 +422,9 @@ class Writer:
 
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
         """
-        Issue a named agent session its own grant, delegated from *under*, if it needs one.
+        Issue a named local agent its own grant, delegated from the node's (*under*), if needed.
 
-        Return the grant to write under, and the effects.
+        Return the grant to write under, and the I/O actions that store a new one.
         """
         known = is_detected(name)  # Detected sessions are unbounded in number.
         grant = (
@@ -425,7 +436,12 @@ class Writer:
         return self.entry_store.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
-        """Append entries (pins) that confirm the given ends of other logs, to resolve forks."""
+        """
+        Append signed statements (pins) that name the latest genuine entry of other authors' logs.
+
+        If such a log forks into two conflicting versions, replicas keep the branch that contains
+        the named entry.
+        """
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
@@ -437,6 +453,11 @@ class Writer:
 
 
 def _with_entry_id(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
-    """Return a tree move with its log entry's id in its sort key, once that entry is signed."""
+    """
+    Fill in the log entry id, known only after signing, in a tree move's sort key.
+
+    All replicas apply moves of items in the order of that key (timestamp, author, sequence number,
+    entry id, index), so that concurrent moves resolve the same way.
+    """
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)
