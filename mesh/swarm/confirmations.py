@@ -33,7 +33,11 @@ CONFIRM_MS_MAX: Final = 2_000
 
 @frozen
 class Written:
-    """A message that asks a peer to reply once it has the sender's first *seq* data log entries."""
+    """
+    A message that asks a peer to reply once it has replicated the sender's latest writes.
+
+    *seq* is the current length of the sender's log of writes to tasks and other items.
+    """
 
     seq: int
 
@@ -41,10 +45,9 @@ class Written:
 @frozen
 class Seen:
     """
-    A peer's reply to `Written`, confirming how much of the requester's log it has received.
+    A peer's reply that confirms how much of the requester's log of writes it has replicated.
 
-    *seq* is that number of entries, and *own_seq* the length of the peer's own data log at the
-    time.
+    *seq* is that number of entries, and *own_seq* the length of the peer's own log at the time.
     """
 
     seq: int
@@ -65,7 +68,7 @@ def read_seen(fields: tuple[Value, ...]) -> Seen:
 
 @define
 class _Link:
-    """The state of log receipt confirmations on one peer connection, in both directions."""
+    """Tracks how far this node and one peer have acknowledged each other's logs of writes."""
 
     peer: NodeKey
     #: Lengths of this node's log: the last that was sent, and the last fully confirmed.
@@ -111,9 +114,10 @@ class Confirmations:
 
     def confirm(self, item: Confirm, now: Now) -> list[Effect]:
         """
-        Ask the peers to confirm receipt of this node's log so far.
+        Ask the peers to acknowledge this node's writes so far, such as a new claim on a task.
 
-        The request *item* gets its reply when all have confirmed, or after a timeout.
+        *item* identifies the local caller that waits for this. It gets an empty reply when all
+        peers have acknowledged, or after a timeout.
         """
         seq, beats = self._seq(self.beats.signer.public), self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
@@ -149,9 +153,10 @@ class Confirmations:
 
     def tick(self, now: Now) -> list[Effect]:
         """
-        Confirm to peers the log entries that have arrived, and complete our own requests.
+        Send the acknowledgements that peers asked for, and wake local callers whose wait is over.
 
-        A request is complete when all peers have confirmed it, or it has timed out.
+        A peer is acknowledged once its writes have been replicated here. A caller is woken when all
+        peers have acknowledged this node's writes, or after a timeout.
         """
         self._checked_ms = now.mono_ms
         effects = [effect for link in self._links for effect in self._advance(link)]

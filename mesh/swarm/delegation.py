@@ -44,7 +44,7 @@ _WITHDRAWN: Final = "the swarm no longer accepts this helper"
 
 @frozen
 class HelperGrant:
-    """A decision to give the idle node *helper* temporary access to the task group *swarm*."""
+    """A decision to let the idle node *helper* work for a while on the tasks below *swarm*."""
 
     helper: NodeKey
     swarm: WorknodeId
@@ -53,7 +53,11 @@ class HelperGrant:
     exp_ms: int
 
     def request(self, number: int, label: str) -> IssueGrant:
-        """Return the engine request that issues this grant; *label* is the grantee's name."""
+        """
+        Return the command that makes this node sign and record the temporary permission.
+
+        *label* is the name of the node that receives it.
+        """
         scopes = (self.swarm,)
         return IssueGrant(
             number, self.helper, MEMBER, scopes, self.perms, self.depth, self.exp_ms, label=label
@@ -62,22 +66,22 @@ class HelperGrant:
 
 @frozen
 class HelperRevocation:
-    """A decision to revoke the temporary *grant* that let node *helper* work in a task group."""
+    """A decision to revoke node *helper*'s temporary permission to work on tasks below *swarm*."""
 
     helper: NodeKey
     swarm: WorknodeId
     grant: bytes
 
     def request(self, number: int) -> Revoke:
-        """Return the engine request that revokes this temporary work-stealing grant."""
+        """Return the command that revokes an idle node's temporary access to a task queue."""
         return Revoke(number, (self.grant,), None, _WITHDRAWN)
 
 
 def is_helper_grant(authority: Authority) -> bool:
     """
-    Return whether a grant has the form of those issued to idle nodes for work stealing.
+    Return whether a signed permission looks like one that lets an idle node help with tasks.
 
-    Such a grant has few permissions, expires, and cannot be delegated.
+    Those allow few operations, expire, and cannot be delegated.
     """
     return (
         not authority.perms & ~HELPER_PERMS
@@ -88,14 +92,18 @@ def is_helper_grant(authority: Authority) -> bool:
 
 @frozen
 class Permissions:
-    """Queries on the grants of the mesh's members at one instant, as one replica knows them."""
+    """Queries on what each member of the mesh may do at one instant, as one replica knows it."""
 
     store: Store
     ledger: Ledger
     wall_ms: int
 
     def of(self, member: NodeKey) -> Iterator[Authority]:
-        """Yield a member's currently valid permission grants, except those with caveats."""
+        """
+        Yield the signed permissions (grants) that *member* can use now, unconditionally.
+
+        Grants that carry extra restrictions (caveats) are skipped, as those are not evaluated here.
+        """
         ledger = self.ledger
         if ledger.is_current_root(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
@@ -111,7 +119,7 @@ class Permissions:
                 yield authority
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
-        """Return the member's valid grants that include all of *perms* on the tree item *node*."""
+        """Return the member's signed permissions that allow all of *perms* on the item *node*."""
         origins = self.store.authorization_origins()
         return [
             authority
@@ -122,9 +130,10 @@ class Permissions:
 
     def own_grant(self, member: NodeKey) -> Authority | None:
         """
-        Return the member's longest-lasting grant to claim tasks; None if it has none.
+        Return the member's longest-lasting signed permission to claim tasks; None if none.
 
-        Temporary grants issued for work stealing are ignored.
+        Temporary permissions, which an idle node receives to help with a task queue that it
+        otherwise cannot access, are ignored.
         """
         own = (
             authority
@@ -135,9 +144,10 @@ class Permissions:
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
         """
-        Return the stored setting by which a task group accepts help from outside nodes.
+        Return the setting by which a task queue (swarm) lets idle nodes get temporary access.
 
-        Returns None if it is not enabled, or if its author lacks the DELEGATE permission there.
+        Those nodes can then claim its tasks. Returns None if the setting is off, or if its author
+        may not delegate permissions on the queue.
         """
         cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
         if not isinstance(cell, RegisterCell) or cell.value is not True:
@@ -147,9 +157,10 @@ class Permissions:
 
     def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> HelperGrant | None:
         """
-        Return the temporary grant that *delegator* could give *helper* for a task group.
+        Return the temporary permission to work on a task queue that one node could give another.
 
-        Returns None if no grant is allowed, or if the helper's current one needs no renewal yet.
+        *delegator* would issue it, *helper* would receive it, and *swarm* is the queue. Returns
+        None if that is not allowed, or if the helper's current permission needs no renewal yet.
         """
         opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
@@ -173,9 +184,10 @@ class Permissions:
 
     def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
         """
-        Whether a user has revoked node *helper*'s access to a task group since it opted in.
+        Whether a user has revoked node *helper*'s access to the task queue *swarm*.
 
-        Such a node is not automatically granted access for work stealing again.
+        Such a node is not given temporary access automatically again. Revocations from before
+        automatic access was last enabled on the queue (*opt_in_hlc*) are ignored.
         """
         return any(
             cut.header.hlc > opt_in_hlc and cut.cut is not None and cut.cut.text != _WITHDRAWN
@@ -191,7 +203,12 @@ def _has_depth(authority: Authority) -> bool:
 
 @define
 class Delegation:
-    """Decides which idle nodes get, or lose, temporary access to another region's task group."""
+    """
+    Decides which idle nodes get, or lose, temporary permission to help with a task queue.
+
+    Nodes and queues (swarms) have location labels, such as `eu`. A queue that opts in is opened to
+    idle nodes in other locations while it has ready tasks.
+    """
 
     backlog: Backlog
     #: Items that have the opt-in register, and those not yet checked for it.
@@ -204,9 +221,10 @@ class Delegation:
         self, ledger: Ledger, beats: Beats, now: Now
     ) -> list[HelperGrant | HelperRevocation]:
         """
-        Return the temporary work-stealing grants that this node should issue or revoke now.
+        Return the temporary permissions that this node should issue or revoke now.
 
-        Any that the caller does not carry out are returned again by the next call.
+        Each lets an idle peer claim tasks from a queue that it otherwise cannot access. Any
+        decision that the caller does not carry out is returned again by the next call.
         """
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
@@ -229,7 +247,12 @@ class Delegation:
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
-        """Return the task groups to which a peer is expected to grant this idle node access."""
+        """
+        Return the task queues (swarms) that this idle node cannot access yet, but soon should.
+
+        They have ready tasks and accept outside help, and a live peer is able to issue this node a
+        temporary permission to claim those tasks.
+        """
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
@@ -241,7 +264,7 @@ class Delegation:
 
     def _swarms(self) -> list[WorknodeId]:
         """
-        Return the task groups (swarms) that have ever opted in to help from outside nodes.
+        Return the task queues (swarms) whose setting to admit idle outside nodes was ever set.
 
         Cost: O(items changed since the last call).
         """
@@ -262,7 +285,12 @@ class Delegation:
         return is_asking or self._is_working(helper, swarm)
 
     def _has_work_for(self, region: str, swarm: WorknodeId, now: Now) -> bool:
-        """Whether the task group *swarm* is outside the region *region* and has a ready task."""
+        """
+        Whether the task queue *swarm* has a ready task for an idle node located elsewhere.
+
+        *region* is that node's location label, such as `eu`. It must be set, and differ from the
+        queue's label.
+        """
         swarm_region = self.backlog.region(swarm)
         if region in {"", swarm_region}:
             return False

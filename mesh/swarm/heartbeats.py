@@ -156,7 +156,7 @@ class Beats:
         }
 
     def last_beat(self, author: NodeKey) -> Beat | None:
-        """Return a node's latest heartbeat, with its region and idle agents."""
+        """Return a node's latest heartbeat, which has its location and number of idle agents."""
         if author == self.signer.public:
             return self.own_beat
         return self.heard.get(author, _NEVER).beat
@@ -264,7 +264,12 @@ class Beats:
 
     @property
     def deadline(self) -> int | None:
-        """When `tick` must next run, in monotonic ms: for the next heartbeat or relay request."""
+        """
+        When `tick` must next run, in monotonic ms.
+
+        That is when this node's next heartbeat is due, or a request that a peer start or stop
+        forwarding other nodes' heartbeats.
+        """
         if self.period_start is None:
             return None
         deadlines = (self.relays.due_ms, self._early_ms, self.period_start.mono_ms + self.beat_ms)

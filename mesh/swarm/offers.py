@@ -141,9 +141,10 @@ class Offers:
 
     def elsewhere(self) -> Choice:
         """
-        Choose a task to steal from another region (location), preferring an overloaded one.
+        Choose a task whose location label (region), such as `eu`, differs from this node's.
 
-        Returns the task, if any, and the seconds to wait before claiming it.
+        Locations with more ready tasks than idle agents are preferred. No task is taken from a
+        responsive holder. Returns the task, if any, and the seconds to wait before claiming it.
         """
         task, pause = self._from_overloaded_region(0)
         if task is not None:

@@ -60,7 +60,7 @@ def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
 
 
 def _ages(beats: Beats, now: Now) -> Mapping[str, dict[NodeKey, float]]:
-    """Return the seconds since each node was last known to be alive, grouped by its region."""
+    """Return the seconds since each node was last known to be alive, grouped by its location."""
     ages: defaultdict[str, dict[NodeKey, float]] = defaultdict(dict)
     ages[beats.region][beats.signer.public] = 0.0
     for author in beats.heard:
@@ -119,9 +119,10 @@ def overloaded_regions(
 
 def has_waited_enough(beats: Beats, waited_ms: int) -> bool:
     """
-    Whether an agent has been idle long enough to take any task meant for another location.
+    Whether an agent has been idle long enough to take any task labelled for another region.
 
-    By then, that location's own agents have had several heartbeat intervals to claim it.
+    Nodes and tasks can have a region label, such as `eu`, and nodes prefer tasks with their own.
+    After several heartbeat intervals, the agents in the task's region have had their chance.
     """
     return waited_ms >= MISSED_MIN * beats.beat_ms
 
@@ -134,11 +135,11 @@ def task_to_help_with(
     beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[WorknodeId], bool]
 ) -> tuple[WorknodeId, float] | None:
     """
-    Choose a task to steal from *region*, and the seconds to wait before claiming it.
+    Choose a ready task labelled for another location, and the seconds to wait to claim it.
 
-    It is one of the least urgent ready tasks. Rendezvous hashing gives each competing node,
-    including the region's own, a share of the tasks. A node takes its own share at once, and leaves
-    the others time to take theirs. Cost: O(nodes).
+    *region* is that label, such as `eu`. The task is one of the least urgent there. Rendezvous
+    hashing gives each competing node, including those in that location, a share of the tasks. A
+    node takes its own share at once, and leaves the others time to take theirs. Cost: O(nodes).
     """
     last = filter(wanted, backlog.ready(now.wall_ms, (region,), from_last=True))
     own, others = beats.signer.public, competitors(beats, backlog, now)
@@ -157,7 +158,12 @@ def task_to_help_with(
 
 
 def _count_ahead(others: Iterable[NodeKey], task: WorknodeId, share: bytes, limit: int) -> int:
-    """Count the nodes whose rendezvous hash for *task* is lower than *share*, up to *limit*."""
+    """
+    Count the nodes that get to claim *task* before this node does, up to *limit*.
+
+    Nodes are ranked by their rendezvous hash for the task, lowest first. *share* is this node's
+    hash.
+    """
     count = 0
     for other in others:
         if weight(other, task) < share:

@@ -84,7 +84,7 @@ class Relays:
         """
         Queue a request to all peers to forward the heartbeats of *author*, which are overdue.
 
-        The request is not repeated until one of them has arrived.
+        The request is not repeated until a heartbeat of that node has arrived again.
         """
         if self.source.pop(author, None) is not None:
             self.missing[author] = None

@@ -46,7 +46,12 @@ _ACTIVE_MS: Final = 60_000
 
 
 def propagation_s(beats: Beats) -> float:
-    """Return the seconds to wait for a claim to reach nodes that cannot acknowledge it."""
+    """
+    Return the estimated seconds that a new claim on a task needs to reach all nodes.
+
+    The claimant waits this long if it cannot ask every node for an acknowledgement, because some
+    are connected only through other nodes or run an older version.
+    """
     return PROPAGATION_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 

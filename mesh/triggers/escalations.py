@@ -180,7 +180,11 @@ class Escalations:
             return False
 
     def _has_activity(self, alert: WorknodeId, scope: WorknodeId) -> bool:
-        """Whether an unfinished task below the item *scope* has changed since the alert began."""
+        """
+        Whether any unfinished task below *scope* has changed since *alert* was created.
+
+        *alert* reports that work in the subtree *scope* has stalled, so such a change resolves it.
+        """
         since_ms = self._created_ms(alert)
         for node in unfinished_below(self.store, scope):
             if is_open_task(self.store, node):

@@ -109,7 +109,9 @@ def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
     """
     Return a trigger's effective settings, such as its schedule and action, by name.
 
-    If its owner has stored an approved copy, that copy overrides the fields that others can edit.
+    Any member with write access can edit these fields. So for a trigger that runs a program, the
+    node that runs it keeps a copy of them that only it can write, and that copy is returned
+    instead.
     """
     reader = read_fields(replica, node)
     approved = _approved(replica, node)
@@ -122,7 +124,12 @@ def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
 
 
 def approval_of(settings: Mapping[str, Value]) -> Value:
-    """Encode a trigger's settings as the approved copy that only its owner's node can write."""
+    """
+    Encode a tamper-proof copy of the settings of a trigger that runs a program.
+
+    Only the node that runs the program can write this copy, and the trigger fires by it alone, so
+    other members cannot change what runs there or when.
+    """
     return (TAG_PAIRS, *(item for item in sorted(settings.items()) if item[1] is not None))
 
 

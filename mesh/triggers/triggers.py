@@ -319,10 +319,11 @@ class Triggers:
 
     def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
-        Return the name and time of an item's latest change, as an event for triggers.
+        Return when an event trigger fires for an item: at the item's latest change.
 
-        The result is (name, time in ms, the same time). The name is the number of times that the
-        item was requeued, so a task that is requeued and fails again is a new event.
+        The result is (deduplication key, time to fire, time of the event), in the same form as for
+        deadlines; here both times are equal, in ms. The key is how often the item was requeued, so
+        the trigger fires once per item, and again after each requeue.
         """
         record = self.store.worknodes.get(node)
         if record is None:

@@ -72,7 +72,11 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
 
 
 def verdicts_required_by(gate: Gate) -> list[Verdict]:
-    """Return the approvals that a task check (gate) needs: a validator's, a person's or both."""
+    """
+    Return the approvals that a task's completion check (gate) requires.
+
+    `attested` comes from an agent that ran the automated checks, and `reviewed` from a person.
+    """
     needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
     return [name for name, is_needed in needs.items() if is_needed]
 

@@ -221,8 +221,9 @@ class Backlog:
         """
         Return whether the ancestors of *child* keep it and its siblings from being started.
 
-        The result applies to siblings that no other task depends on. *full* contains the task
-        groups that have reached their limit of concurrent claims.
+        The caller must recheck a sibling that other items depend on: an ancestor may be waiting for
+        that very task, and then does not block it. *full* contains the items that are at their
+        limit of concurrently claimed tasks.
         """
         return (
             not self._is_in_tree(child)
@@ -241,7 +242,7 @@ class Backlog:
         return None if row is None else row.claims_max
 
     def has_expired(self, node: WorknodeId, now_ms: int) -> bool:
-        """Return whether a task has outlived its `expires_after`, or else that of its group."""
+        """Return whether a task has outlived its own `expires_after`, or an inherited one."""
         row = self.row(node)
         expires_ms = None if row is None else self._expires_ms(node, row)
         return expires_ms is not None and expires_ms <= now_ms
@@ -250,7 +251,7 @@ class Backlog:
         """
         Return the default task lifetime in seconds that applies to the task *node*, or None.
 
-        It is the `expires_after` of the nearest enclosing task group (swarm) that sets one.
+        It is the `expires_after` of the nearest enclosing task queue (swarm) that sets one.
         """
         # A validation subtask does not expire by default: the work it checks was submitted in time.
         if not self._expiring or checked_task(self.store, node) is not None:
@@ -266,7 +267,7 @@ class Backlog:
 
     def full(self) -> frozenset[WorknodeId]:
         """
-        Return the task groups (swarms) that have reached their limit of concurrent claims.
+        Return the items whose subtrees are at their limit of concurrently claimed tasks.
 
         Cost: O(parents of claimed tasks).
         """
@@ -368,7 +369,7 @@ class Backlog:
         return sorted(filter(self._is_in_tree, found), key=self._rank)
 
     def obstacle(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
-        """Return why the task *node* is not offered to any agent now; None if it is ready."""
+        """Return why no agent that asks for work would get the task *node*; None if it is ready."""
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
@@ -393,7 +394,12 @@ class Backlog:
         return self.held_back(node, now_ms)
 
     def held_back(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
-        """Return why a pause or an ancestor keeps a task from being offered; else None."""
+        """
+        Return why a task must not start yet, if it is paused or an ancestor blocks it.
+
+        An ancestor blocks the tasks below it while it is paused, cancelled, deferred or waiting for
+        a dependency. Otherwise, returns None.
+        """
         row = self.row(node)
         if row is not None and row.is_paused:
             return Obstacle(WaitReason.PAUSED, "is paused")

@@ -75,9 +75,10 @@ def tally_write(
     store: Store, node: WorknodeId, name: str, *, is_contended: bool = False
 ) -> SetMulti:
     """
-    Return the write that adds one change to a field's statistics of concurrent writes.
+    Return the write that adds one to the count of a field's changes.
 
-    *is_contended* records the change as concurrent with another, as found by a consensus vote.
+    With *is_contended*, the change is also counted as concurrent, because it raced with another
+    node's write. The counts decide whether writes to the field should use consensus.
     """
     tally = _decayed(tally_of(store, node, name).plus(Tally(1, int(is_contended))))
     return SetMulti(node, NS_PLAIN, TALLY_PREFIX + name, tally.to_value())

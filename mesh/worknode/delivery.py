@@ -96,9 +96,11 @@ def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
 
 def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
     """
-    Return whether a task's stored review decision *name* approves the submitted result.
+    Return whether the submitted result *document* of a task was approved or rejected.
 
-    Returns None if there is no decision, or if it is about another submission than *document*.
+    *name* selects the decision: that of the automated checks (`attested`), of a person
+    (`reviewed`), or to skip both (`override`). True is approved, False is rejected, and None means
+    that this submission has no such decision.
     """
     verdict = _register(record, NS_APPROVAL, name)
     if not isinstance(verdict, dict) or verdict.get("delivered") != document:

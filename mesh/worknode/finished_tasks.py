@@ -63,7 +63,7 @@ class FinishedTasks:
 
     def changed_since(self, since_hlc: int) -> Iterator[WorknodeId]:
         """
-        Yield the evicted tasks that may have changed at or after the time *since_hlc*.
+        Yield the tasks evicted to disk that may have changed at or after the time *since_hlc*.
 
         Change times are known only per disk page, so all tasks of a matching page are yielded.
         """
@@ -126,9 +126,10 @@ class FinishedTasks:
 
     def link(self, task: WorknodeId, by_field: bytes, targets: Iterable[WorknodeId]) -> None:
         """
-        Index the dependency links from an evicted task to *targets*, for reverse lookup.
+        Remember the dependency links of a finished task that was moved from memory to disk.
 
-        *by_field* is the field that contains the links: `DEPENDS_ON` or `BLOCKS`.
+        It can then be found from each of *targets* without reading the disk. *by_field* is the
+        field that contains the links: `DEPENDS_ON` or `BLOCKS`.
         """
         for target in targets:
             key = by_field + target

@@ -61,7 +61,7 @@ class Gate:
 
     @property
     def needs_check(self) -> bool:
-        """Whether this gate has automated checks, such as tests, that a validator must run."""
+        """Whether this completion requirement includes automated checks, such as tests."""
         return any(self.rules.get(name) for name in _MEASURED)
 
     @property
@@ -139,10 +139,11 @@ def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> Workno
 
 def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """
-    Return the task that a validation subtask verifies; None if the item is not such a subtask.
+    Return the parent of a subtask that exists to run its parent's checks; else None.
 
-    The item's immutable creation key decides this. If a field decided it, anyone could set that
-    field to exempt a task from its required checks.
+    Such a subtask is recognized by a reserved prefix in the idempotency key it was created with,
+    which cannot change. If a field marked it, anyone could set that field to exempt a task from its
+    required checks.
     """
     origin = store.origins.get(worknode_id)
     is_check = origin and origin.key_class == CLASS_SHARED and origin.key.startswith(CHECK_KEY)

@@ -50,7 +50,8 @@ class Level:
     """
     A field's consistency level, such as eventual or consensus, set for the subtree *place*.
 
-    For consensus, *groups* are the encoded sets of voting nodes, oldest first; the last is current.
+    With consensus, a majority of designated nodes must agree on each write. *groups* are the
+    encoded sets of those nodes, oldest first; the last is current.
     """
 
     name: LevelName
@@ -71,7 +72,12 @@ class Level:
         return () if self.voters is None else self.voters.keys
 
     def to_value(self) -> Value:
-        """Encode the consistency level and its recent sets of voting nodes for storage."""
+        """
+        Encode this setting of how a field's writes are coordinated, for storage.
+
+        It includes the last few sets of nodes that voted on those writes, because a value that an
+        earlier set agreed on applies until a later set agrees on another.
+        """
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
 
@@ -148,16 +154,17 @@ def level_of(store: Store, node: WorknodeId, name: str, *, kind: str | None = No
 def latest_decision(
     store: Store, node: WorknodeId, level: Level, ns: int, name: str
 ) -> Decision | None:
-    """Return the latest consensus decision on a field's value that a majority has signed."""
+    """Return the latest value of a field that was agreed by vote, with a majority's signatures."""
     latest = _latest_decision(store, node, level, ns, name)
     return None if latest is None else latest[1]
 
 
 def latest_index(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
     """
-    Return the Raft log index of the latest consensus decision on a field stored here.
+    Return the Raft log index of a field's latest agreed value that this replica has.
 
-    Returns 0 if the field's current set of voting nodes has made none.
+    A designated set of nodes votes on each write to the field. Returns 0 if the current set has not
+    agreed on any value yet.
     """
     latest = _latest_decision(store, node, level, ns, name)
     return latest[1].index if latest is not None and latest[0] == len(level.groups) - 1 else 0
@@ -181,7 +188,7 @@ def stored_decisions(
     store: Store, node: WorknodeId, field: tuple[int, str] | None = None
 ) -> list[bytes]:
     """
-    Return the encoded consensus decisions stored on an item, for one field or for all.
+    Return the encoded results of votes on an item's field values, for one field or for all.
 
     Their signatures are not verified.
     """
@@ -197,9 +204,9 @@ def stored_decisions(
 
 def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
     """
-    Return the writes that store a signed consensus decision and its value on an item.
+    Return the writes that store a field value agreed by vote, with its signatures, on an item.
 
-    Returns none if this replica already has that decision or a later one.
+    Returns none if this replica already has the result of that vote or of a later one.
     """
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name

@@ -21,7 +21,7 @@ Column: TypeAlias = Literal["ready", "claimed", "later", "waiting", "stuck"]
 
 
 class WaitReason(Enum):
-    """The reasons why a task is not offered to an agent that asks for work."""
+    """The reasons why a task is not given to an agent that asks for work."""
 
     NOT_A_TASK = auto()
     ENDED = auto()
@@ -79,7 +79,7 @@ _ADVISORY: Final = frozenset(
 @frozen
 class Obstacle:
     """
-    The reason why a task is not offered to agents, and the items that block it.
+    The reason why a task is not given to agents that ask for work, and the items that block it.
 
     Attributes:
         reason: The cause, for code to branch on.
@@ -93,7 +93,11 @@ class Obstacle:
 
     @property
     def may_claim(self) -> bool:
-        """Whether an agent may still claim the task explicitly by id, though it is not offered."""
+        """
+        Whether an agent that names the task by id may claim it despite this obstacle.
+
+        Some obstacles, such as a pause, only keep a task from being picked automatically.
+        """
         return self.reason in _ADVISORY
 
     @property
@@ -143,7 +147,7 @@ def _span(ms: int) -> str:
 
 def column_of(obstacle: Obstacle | None) -> Column:
     """
-    Return the listing column of an unfinished task, given why it is not offered to agents.
+    Return the listing column of an unfinished task, given why it cannot be started now.
 
     `claimed` is being worked on, `later` is deferred, `waiting` is paused or depends on other work
     or a review, and `stuck` needs a person.

@@ -35,7 +35,12 @@ Other = TypeVar("Other")
 
 @define(eq=False)
 class OriginPage:
-    """A compressed batch of origins: the parent and key with which each of *nodes* was created."""
+    """
+    A compressed batch of creation records (origins), one for each tree item in *nodes*.
+
+    A record has what the item's id is a hash of: its original parent, and either an idempotency key
+    or its creator's public key with a nonce.
+    """
 
     nodes: Sequence[WorknodeId]
     #: The parents, run-length encoded.
@@ -51,14 +56,14 @@ class OriginPage:
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
         """
-        Yield each original parent in this batch with the items that were created under it.
+        Yield this batch's tree items in groups, as (parent they were created under, item ids).
 
-        Raises ValueError if the run-length encoded counts are wrong.
+        Later moves are ignored. Raises ValueError if the stored group sizes are wrong.
         """
         at = 0
         for parent, count in self.parents:
             if count < 1:
-                raise ValueError(f"a stored parent has an invalid child count: {count}")
+                raise ValueError(f"a parent item in a snapshot has an invalid child count: {count}")
             yield parent, self.nodes[at : at + count]
             at += count
         if at != len(self.nodes):
@@ -68,9 +73,11 @@ class OriginPage:
 
     def columns(self, pages: PageStore) -> Columns:
         """
-        Decode this batch into the parent, key class and key with which each item was created.
+        Decode this batch of tree items' creation records into three parallel sequences.
 
-        Raises DamagedRecord if the bytes, which may come from a peer, are invalid.
+        They hold each item's original parent, the type of its key, and the key: an idempotency key,
+        or its creator's public key with a nonce. Raises DamagedRecord if the bytes, which may come
+        from a peer, are invalid.
         """
         try:
             plain = decompress(pages.get(self.data) if isinstance(self.data, int) else self.data)
@@ -81,7 +88,7 @@ class OriginPage:
             parents = [*chain.from_iterable(starmap(repeat, self.parents))]
             if not len(parents) == len(classes) == len(keys) == len(self.nodes):
                 raise ValueError(  # noqa: TRY301
-                    f"a stored page has {len(keys)} creation keys for {len(self.nodes)} item ids"
+                    f"a disk page has {len(keys)} creation records for {len(self.nodes)} item ids"
                 )
         except (CodecError, TypeError, ValueError) as error:
             raise DamagedRecord.of("the original parents of its items", error) from error
@@ -90,18 +97,21 @@ class OriginPage:
 
 def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
     """
-    Return the (parent, child count) pairs in *runs*, with equal pairs sharing one object.
+    Deduplicate a run-length encoded list of parent ids, so that equal runs share one object.
 
-    This saves memory, since the same few pairs repeat when tasks of several projects alternate.
+    A run is (parent id, number of consecutive items created under it). This saves memory, since the
+    same few runs repeat when tasks of several projects alternate.
     """
     return tuple(known.setdefault(run, run) for run in runs)
 
 
 class OriginIndex(MutableMapping[WorknodeId, Origin]):
     """
-    A mapping from item id to the parent and key with which the item was created (its origin).
+    A mapping from a tree item's id to the creation record (origin) that the id is a hash of.
 
-    Older origins are read from disk on demand. An origin never changes, but it can be deleted.
+    An origin is the item's original parent, and either an idempotency key or its creator's public
+    key with a nonce. Older origins are read from disk on demand. An origin never changes, but it
+    can be deleted.
     """
 
     __slots__ = ("_decoded", "_full", "_known", "_pages", "_recent")

@@ -29,9 +29,11 @@ _ENDS_OF_SET: Final = 4
 
 class Origin(NamedTuple):
     """
-    The parent and key with which a tree item was created; its id is a hash of them.
+    The creation record of a tree item, from which its id is derived by hashing.
 
-    It is a tuple for speed, since start-up makes one per item: 100,000 take 10 ms instead of 70.
+    `parent` is its original parent. `key` is an idempotency key, or the creator's public key with a
+    nonce; `key_class` tells which. It is a tuple for speed, since start-up makes one per item:
+    100,000 take 10 ms instead of 70.
     """
 
     parent: WorknodeId
@@ -42,10 +44,11 @@ class Origin(NamedTuple):
 @define
 class Stops:
     """
-    A growing set of tree items at which a walk towards the root stops, such as grant scopes.
+    A growing set of subtree roots, for testing whether an item was created in any of them.
 
-    It caches where long walks ended. Adding an item needs no copy and usually keeps the cache,
-    whereas immutable sets would each leave a useless cache behind.
+    The test walks up the item's ancestors and stops at a root; long walks are cached. Adding a root
+    needs no copy and usually keeps the cache, whereas immutable sets would each leave a useless
+    cache behind.
     """
 
     nodes: set[WorknodeId]
@@ -53,9 +56,9 @@ class Stops:
 
     def add(self, nodes: Iterable[WorknodeId], origins: Origins) -> None:
         """
-        Add items at which walks towards the root stop. Cost: O(added items).
+        Add *nodes* to the subtree roots that are searched for among an item's ancestors.
 
-        The cache of walks is cleared if one may have passed through a new item.
+        Cached searches are dropped if one may have passed through a new root. Cost: O(added items).
         """
         fresh = [node for node in nodes if node not in self.nodes]
         self.nodes.update(fresh)
@@ -67,10 +70,10 @@ class Stops:
         self, node: WorknodeId, origins: Origins
     ) -> tuple[bool, WorknodeId | None]:
         """
-        Return whether *node* is one of this set's items, or was created below one.
+        Test whether the item *node* is one of the subtree roots `nodes`, or created below one.
 
-        The second value is the ancestor whose creation record has not arrived, if that ended the
-        walk.
+        Returns (True, None) if so and (False, None) if not. Returns (False, ancestor) if the answer
+        is unknown because that ancestor's creation has not been replicated here yet.
         """
         return origins.missing_ancestor(node, self.nodes, self.ends)
 
@@ -78,11 +81,11 @@ class Stops:
 @define
 class Origins:
     """
-    The parent and key with which each tree item was created, for checking the scope of grants.
+    Looks up under which parents tree items were created, to check permissions on subtrees.
 
-    Replicas cannot disagree on these origins, since an item's id is a hash of its origin. *ahead*
-    has the origins of items that are about to be created. Neither mapping may lose an origin while
-    this object is in use.
+    Replicas cannot disagree on this, since an item's id is a hash of its creation record (origin).
+    *ahead* has the origins of items that are about to be created. Neither mapping may lose an
+    origin while this object is in use.
     """
 
     root: WorknodeId
@@ -109,17 +112,17 @@ class Origins:
         ends: dict[WorknodeId, WorknodeId] | None = None,
     ) -> tuple[bool, WorknodeId | None]:
         """
-        Follow the parents at creation from item *node* up to an item in *stop*, or the root.
+        Test whether the item *node* is in *stop*, or was created below an item that is.
 
         Args:
-            node: The start of the walk.
-            stop: The root, or the scopes of grants. It must be hashable unless *ends* is given.
+            node: The item whose ancestors are walked, ignoring later moves.
+            stop: Subtree roots, such as those a permission covers; hashable unless *ends* is given.
             ends: The caller's cache of earlier walks to *stop*.
 
         Returns:
-            (True, None) if the walk reached *stop*, (False, None) if it ended at the root, and
-                (False, item) if that item's parent is not known yet. Cost: O(depth) once for a deep
-                chain, then O(depth of the scopes) for each other *stop*.
+            (True, None) if so, (False, None) if not, and (False, item) if that item's parent is not
+                known yet. Cost: O(depth) once for a deep chain, then O(depth of the subtree roots)
+                for each other *stop*.
         """
         for _ in range(_UNCACHED_STEPS):
             if node in stop:
@@ -191,6 +194,6 @@ class Origins:
             at = 2 * at + _UNCACHED_STEPS
 
     def owned_by(self, node: WorknodeId, author: NodeKey) -> bool:
-        """Return whether the key that an item was created with marks *author* as its owner."""
+        """Return whether an item's id derives from *author*'s public key, making it the owner."""
         origin = self.get(node)
         return origin is not None and names_author(origin.key_class, origin.key, author)

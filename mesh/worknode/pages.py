@@ -51,9 +51,10 @@ class Page:
         is_kept: bool = True,
     ) -> Page:
         """
-        Build a page from (item id, serialized record) pairs and the items' hashes.
+        Pack (item id, serialized record) pairs and the items' hashes into one block for storage.
 
-        Compression takes 3 ms, so it is done only if the page will be reused (*is_kept*).
+        Compression takes 3 ms, so it is done only if the block is kept beyond the snapshot that is
+        being written (*is_kept*).
         """
         nodes, records = zip(*rows, strict=True)
         data = encode_bytes(*records)
@@ -63,7 +64,7 @@ class Page:
     @classmethod
     def checked(cls, joined_ids: bytes, leaves: bytes, marks: bytes, data: bytes) -> Page:
         """
-        Build a page of item records from its stored parts, and validate them.
+        Build a block (page) of serialized tree items from its stored parts, and validate them.
 
         Raises TypeError or ValueError if their types or lengths are inconsistent.
         """
@@ -82,10 +83,10 @@ class Page:
 
     def records(self) -> Mapping[WorknodeId, bytes]:
         """
-        Return this page's serialized records by item id, decoding the page on first use.
+        Return the serialized tree items in this storage block by id, decoding it on first use.
 
         Raises:
-            CodecError, TypeError, ValueError: The bytes are invalid, or do not match the page's
+            CodecError, TypeError, ValueError: The bytes are invalid, or do not match the block's
                 index.
         """
         if not self._records:
@@ -100,7 +101,7 @@ class Page:
         return self._records
 
     def mark(self, node: WorknodeId) -> int:
-        """Return the flag byte (created, claimed, finished) of an item's record in this page."""
+        """Return the flags (created, claimed, finished) of a tree item in this storage block."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
@@ -120,7 +121,7 @@ def paged(
     *,
     is_kept: bool = True,
 ) -> list[Page]:
-    """Divide (item id, serialized record) pairs into pages of at most `PAGE_RECORDS` records."""
+    """Divide (item id, serialized record) pairs into storage blocks of up to `PAGE_RECORDS`."""
     found = list(rows)
     starts = range(0, len(found), PAGE_RECORDS)
     return [Page.of(found[at : at + PAGE_RECORDS], leaves, is_kept=is_kept) for at in starts]

@@ -111,9 +111,10 @@ class FieldReader:
 
     def cell_keys(self) -> list[CellKey]:
         """
-        Return the sorted (namespace, name, CRDT type) keys of the item's non-empty fields.
+        Return the sorted keys of the item's non-empty fields: (namespace, name, CRDT type).
 
-        Fields that only have buffered writes are included.
+        The namespace determines who may write the field. Fields that were only written locally and
+        are not in the replicated log yet are included.
         """
         keys = [key for key, cell in self.cells.items() if not cell.empty()]
         return sorted({*keys, *(row.cell[1] for row in self.rows)} if self.rows else keys)
@@ -134,9 +135,9 @@ class FieldReader:
 
     def stored(self, ns: int, name: str) -> Value:
         """
-        Return the value last written to a single-valued field, buffered writes included.
+        Return the last value written to a single-valued field, even if not replicated yet.
 
-        Unlike `register`, this ignores merges of concurrent text edits and consensus decisions.
+        Unlike `register`, this ignores merges of concurrent text edits and values agreed by vote.
         """
         cell = self.cells.get((ns, name, REGISTER))
         stamp, value = -1, None
@@ -165,7 +166,7 @@ class FieldReader:
         return distinct(cell) if isinstance(cell, DotCell) else []
 
     def total(self, ns: int, name: str) -> int:
-        """Return the value of a counter field, including buffered increments."""
+        """Return a counter field's value, including local increments not replicated yet."""
         cell = self.cells.get((ns, name, COUNTER))
         waiting = (row.write for row in self.rows)
         return (cell.total if isinstance(cell, CounterCell) else 0) + sum(

@@ -126,7 +126,11 @@ class Worknode:
 
     @property
     def is_exclusive(self) -> bool:
-        """Whether a claim on this task needs the approval of a majority of voting nodes."""
+        """
+        Whether this task must never be claimed by two agents at once.
+
+        Each claim then needs the approval of a majority of the nodes designated for the task.
+        """
         # This runs on every read of a task, and a generator would take five times as long.
         for item in self.creates.values():  # noqa: SIM110
             if item.mode == MODE_CONSENSUS:
@@ -135,7 +139,7 @@ class Worknode:
 
     @property
     def seats(self) -> tuple[Seat, ...]:
-        """The successive sets of nodes that vote on claims of this task, oldest first."""
+        """The successive sets of nodes whose majority picks this task's claimant, oldest first."""
         cell, later = self.cells.get(VOTERS), self.cells.get(SUCCESSIONS)
         value = cell.value if isinstance(cell, RegisterCell) else None
         named = value if isinstance(value, bytes) else b""
@@ -194,7 +198,8 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     """
     Return whether an item is a completed or cancelled task that the scheduler can forget.
 
-    That excludes tasks whose claims need a vote, and those that limit claims on their subtasks.
+    That excludes tasks that limit claims on their subtasks. It also excludes exclusive tasks: a
+    majority of nodes must approve each claim on those, and a late approval can change their state.
     """
     # Most open tasks have no steps. An exclusive task's state can change without one.
     if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:

@@ -155,9 +155,10 @@ class Store:
 
     def add_origin(self, node: WorknodeId, origin: Origin) -> bool:
         """
-        Record the parent and key with which an item was created; return whether it was new.
+        Record the parent under which an item was created; return whether that was unknown.
 
-        The caller must have verified that the item's id is derived from them.
+        The caller must have verified that the item's id is the hash of this creation record
+        (*origin*).
         """
         if node in self.origins:
             return False
@@ -187,8 +188,9 @@ class Store:
 
     def authorization_origins(self, ahead: Mapping[WorknodeId, Origin] | None = None) -> Origins:
         """
-        Return each item's parent and key at creation, for checking the scope of grants.
+        Return a lookup of the parent under which each item was created, for permission checks.
 
+        A permission on a subtree covers the items created in it, wherever they have moved since.
         *ahead* adds items that are about to be created.
         """
         return Origins(self.root, self.origins, ahead or {})
@@ -430,7 +432,11 @@ class Store:
 
     @property
     def may_displace(self) -> bool:
-        """Whether any tree move has been applied since the last call of `displaced`."""
+        """
+        Whether items have been moved since the last check for conflicting moves.
+
+        A new move can undo another with which it would form a cycle; `displaced` is that check.
+        """
         return bool(self._joined)
 
     @property

@@ -81,7 +81,7 @@ _INITIAL_STATE: Final = TaskState(_no_order)
 
 @frozen
 class Row:
-    """The scheduling data of one tree item: what decides whether and when it is offered as work."""
+    """The scheduling data of one tree item: what decides whether and when agents can start it."""
 
     is_task: bool
     status: str

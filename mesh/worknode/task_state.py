@@ -110,7 +110,11 @@ class TaskState:
         return self.status in ENDED
 
     def follows(self, step: Step) -> bool:
-        """Return whether a task operation sorts after all applied ones, so needs no replay."""
+        """
+        Return whether a new claim, release, result or status change sorts after all others.
+
+        If so, it can be applied without replaying the task's history.
+        """
         return sort_key(step, self.order) > self.last
 
     def apply(self, step: Step) -> None:
@@ -206,7 +210,11 @@ class TaskState:
         return sort_key(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:
-        """Return whether the task operation *step* refers by id to one of *targets*."""
+        """
+        Return whether a release or status change names one of the claims or results *targets*.
+
+        That shows that its author had seen that claim or result, and meant to undo it.
+        """
         return any(
             target.at in step.cites or ((name := self._name(target)) in step.cites and name != b"")
             for target in targets
@@ -223,12 +231,12 @@ def sort_key(step: Step, order: EntryOrder) -> tuple[object, ...]:
 
 
 def is_ok(step: Step) -> bool:
-    """Return whether a task's result operation reports success rather than failure."""
+    """Return whether the result that an agent reported for a task is a success, not a failure."""
     return isinstance(step.value, tuple) and step.value[0] is True
 
 
 def is_status_change(step: Step) -> bool:
-    """Return whether a task operation is a direct write to the `status` field."""
+    """Return whether a step in a task's history is a direct write to its `status` field."""
     return step.code == OP_REGISTER
 
 

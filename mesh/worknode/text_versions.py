@@ -72,7 +72,12 @@ def live_versions(cells: Mapping[CellKey, Cell], name: str, stored: Value) -> li
 def new_version(
     node: WorknodeId, name: str, text: Value, cells: Mapping[CellKey, Cell], stored: Value
 ) -> SetMulti:
-    """Return the write that records *text* as an edit of a text field's current versions."""
+    """
+    Return the write that records which earlier versions of a text field *text* was edited from.
+
+    Concurrent edits leave several current versions. The new one supersedes them all, like a merge
+    commit.
+    """
     # A text without a version counts as a version without parents.
     parents = live_versions(cells, name, stored) or [_digest(stored or None)]
     version = _digest(text or None) + b"".join(map(_digest, parents))
