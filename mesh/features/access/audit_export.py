@@ -116,8 +116,9 @@ def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]
     """
     Return the additional log entries whose signed headers an audit export must include.
 
-    If an author was revoked, its log forked, or exported entries were restored after a revocation,
-    a verifier needs that log's hash chain from the first exported entry onwards.
+    These are an author's other entries from the first exported one onwards. A verifier needs that
+    hash chain if the author's permissions were revoked, if its log has conflicting branches, or if
+    `mesh adopt` made exported entries valid again after a revocation.
     """
     table, ledger = replica.table, replica.entry_store.ledger
     first: dict[NodeKey, int] = {}
@@ -141,9 +142,11 @@ def _fork_proof(replica: Replica, author: NodeKey, lane: int) -> list[list[str]]
 
 def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]]:
     """
-    Return the original parent and key of each tree item that the exported entries change.
+    Return the values from which the id of each item changed by exported entries was derived.
 
-    The items' ancestors are included, so that a verifier can check that a grant covers each item.
+    These are its parent at creation and a byte string (key) that is unique under that parent.
+    Ancestors are included, so that a verifier can check that each item is in a subtree that its
+    writer was permitted to change.
     """
     births = replica.store.origins
     origins: dict[WorknodeId, list[str | int]] = {}

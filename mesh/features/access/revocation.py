@@ -35,13 +35,21 @@ _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 class AuthorEntries(MemberRef):
-    """An author, and how many of its log entries a revocation or its reversal affects."""
+    """
+    A node, and how many of its writes (log entries) a change of permissions affects.
+
+    They become invalid when its permissions are revoked, or valid again with `mesh adopt`.
+    """
 
     entries: int
 
 
 class Impact(TypedDict):
-    """A summary of the log entries and tree items that a revocation or its reversal affects."""
+    """
+    The writes (log entries) that revoking permissions invalidates, and the items they changed.
+
+    It also describes the reverse, when such writes are made valid again.
+    """
 
     entries: int
     authors: list[AuthorEntries]
@@ -144,9 +152,10 @@ async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:
         )
     if replica.entry_store.ledger.is_retired_root(author):
         raise Denied(
-            f"cannot restore the revoked writes of {member.name}: that node created the mesh, so "
-            "no other member has authority over it",
-            hint="if that machine comes back, invite it again; it will then redo those writes",
+            f"cannot restore the revoked writes of {member.name}: that node created the mesh and "
+            "`mesh recover` replaced its key, whose later writes no member may validate",
+            hint="if that machine comes back, invite it again; it will resubmit those writes "
+            "under a new key",
         )
     if may_adopt(replica.writer, author, node.now()) is None:
         raise Denied(

@@ -89,14 +89,18 @@ def _is_alive(process: str) -> bool:
 
 
 def cross_region_write(replica: Readable, session: str, region: str) -> Write:
-    """Return the write that counts a task that an agent completed for another location (region)."""
+    """
+    Return the write that counts, on an agent's record, a task it completed for another site.
+
+    *region* is the location label of the site where the task was meant to run.
+    """
     agent = agent_of(replica, replica.author, session_id(session))
     return Increment(agent, NS_SELF, _CROSS_REGION_PREFIX + region, 1)
 
 
 def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
     """
-    Count the tasks that agents in each location (region) completed for each other location.
+    Count the tasks that were meant for one site (region) but completed by agents at another.
 
     The result is keyed by the agents' region, and then by the tasks'. Cost: O(agents).
     """

@@ -189,7 +189,12 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
 
 
 def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return those attempts at a task that are included in usage totals and budgets."""
+    """
+    Return those attempts at a task that are included in usage totals and budgets.
+
+    Attempts that reported no usage are left out if they lost a race to claim the task, or if the
+    task only checks another task's work.
+    """
     return [run for run in runs_of(replica, task_id) if is_counted(replica, task_id, run)]
 
 

@@ -31,14 +31,14 @@ from mesh.worknode.view import WorknodeSummary, kind_of
 
 
 class EscalationStep(TypedDict):
-    """One step in escalating stuck work: whom to notify, and how long after the previous step."""
+    """One contact to notify when a task needs help, and how long after the previous contact."""
 
     whom: str
     after_s: int
 
 
 class OpenEscalation(WorknodeRef):
-    """An unresolved request for help with stuck work, and the recipients notified so far."""
+    """An unresolved request for help with a task, and the recipients notified so far."""
 
     about: Json
     since: str | None
@@ -46,7 +46,7 @@ class OpenEscalation(WorknodeRef):
 
 
 class Escalations(TypedDict):
-    """Who is notified, and in what order, when work in a subtree is stuck; and the open cases."""
+    """Who is notified, in order, when a subtree's task needs help; and the unresolved requests."""
 
     of: WorknodeRef
     said_at: str | None
@@ -55,7 +55,11 @@ class Escalations(TypedDict):
 
 
 async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
-    """Set who is notified, in order, when work in a subtree is stuck; the last must be a person."""
+    """
+    Set who is notified, in order, when a subtree's task needs help; the last must be a person.
+
+    A user, an agent or an automation rule asks for that help by raising an alert.
+    """
     replica = context.node.replica
     subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
@@ -78,7 +82,12 @@ async def show(context: Context, args: EscalationShowArgs) -> Escalations:
 
 
 def _view(context: Context, node: WorknodeId) -> Escalations:
-    """Describe who is notified about stuck work under a tree item, and the open cases there."""
+    """
+    Describe who is notified when a task under a tree item needs help, and the open requests.
+
+    A request is an alert that a user, an agent or an automation rule raised, for example because a
+    deadline is near.
+    """
     replica = context.node.replica
     owner, steps = path_of(replica, node)
     escalations: list[OpenEscalation] = []
@@ -108,7 +117,11 @@ def _view(context: Context, node: WorknodeId) -> Escalations:
 
 
 async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
-    """Raise an alert that a task is stuck, so that the configured contacts are notified in turn."""
+    """
+    Raise an alert that a task needs help, so that the configured contacts are notified in turn.
+
+    The contacts are set with `mesh escalation set`.
+    """
     replica = context.node.replica
     about = resolve(replica, args["node"])
     if not path_of(replica, about)[1]:
@@ -134,7 +147,7 @@ async def escalate(context: Context, args: EscalateArgs) -> WorknodeSummary:
 
 
 async def end(context: Context, args: EscalationEndArgs) -> WorknodeSummary:
-    """Mark an alert, such as one about stuck work, as resolved, so no one else is notified."""
+    """Mark an alert, such as a request for help, as resolved, so that no one else is notified."""
     replica = context.node.replica
     alert = resolve(replica, args["alert"])
     if kind_of(replica.store, alert) != KIND:

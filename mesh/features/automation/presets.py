@@ -109,9 +109,10 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 
 def in_current_wording(stored: Any) -> Any:
     """
-    Replace template texts from older versions in a stored automation rule with today's.
+    Update the built-in titles and messages in a stored automation rule to today's wording.
 
-    Comparing rules in this form prevents adding a template twice after an upgrade.
+    Rules can be created from built-in presets (templates), whose texts were reworded between
+    versions. Comparing rules in this form avoids creating the same rule again after an upgrade.
     """
     if isinstance(stored, dict):
         return {key: in_current_wording(value) for key, value in stored.items()}

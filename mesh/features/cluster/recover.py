@@ -27,9 +27,10 @@ _STEWARD_HINT: Final = (
 
 class RecoverResult(Impact):
     """
-    The result of taking control of a mesh with its recovery code; a preview if `done` is false.
+    The result of taking control of a mesh after its creator's key was lost or stolen.
 
-    `out` lists the nodes that lose their membership.
+    This uses a secret recovery code. It is only a preview if `done` is false. `out` lists the nodes
+    that lose their membership.
     """
 
     name: str
@@ -56,13 +57,14 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         )
     if (signer.public, LANE_AUTHORITY) in replica.forked():
         raise Precondition(
-            "the recovery code is no longer valid: two machines used it concurrently",
+            "the recovery code is no longer valid: two machines used it concurrently to take "
+            "control of the mesh from its creator",
             hint=_STEWARD_HINT,
         )
     if not args["alone"] and not _is_connected_to_others(context):
         raise Precondition(
             "no other member is connected, so another member may already have used the recovery "
-            "code",
+            "code to take control of the mesh",
             hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
     since_ms = parse_since(args["since"], now.wall_ms)
@@ -91,12 +93,13 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
 
 
 def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
-    """Derive the signing key from *code*, and check that it is this mesh's recovery key."""
+    """Derive a signing key from *code*, and check that it may replace the mesh creator's key."""
     genesis = replica.entry_store.ledger.genesis
     assert genesis is not None, "a running node has the genesis entry"
     if not any(genesis.recovery):
         raise Precondition(
-            "this mesh was founded without a recovery code",
+            "this mesh was founded without a recovery code, the secret needed to replace its "
+            "creator's key",
             hint=_STEWARD_HINT,
         )
     try:
@@ -115,9 +118,11 @@ def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
 
 def _is_connected_to_others(context: Context) -> bool:
     """
-    Whether another member that could also have used the recovery code is connected.
+    Whether this node could have learned of a rival takeover with the mesh's recovery code.
 
-    That is any member but this node and the mesh's creator. Also true if there is no such member.
+    That secret code replaces the creator's lost key, and must not be used on two nodes
+    concurrently. True if a member other than the creator is connected, or if there is no such
+    member and so no possible rival.
     """
     ledger = context.node.replica.entry_store.ledger
     others = set(ledger.members()) - ledger.links.roots - {context.node.node_key}

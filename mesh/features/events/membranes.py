@@ -234,7 +234,8 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
     if subtree == replica.store.root:
         raise UsageError(
-            "the root item cannot have an event filter (membrane)",
+            "the root item cannot have an event filter (membrane): a filter limits which events "
+            "subscribers outside a subtree see, and nothing is outside the root",
             hint="name an item below the root",
         )
     for name in ("pass", "rename", "drop", "accept"):

@@ -45,7 +45,12 @@ def keep_s(node: Node, worknode_id: WorknodeId) -> int:
 
 
 def expires_ms(node: Node, record: FileRecord) -> int | None:
-    """Return when an attached file expires (Unix ms), or None if it is not yet due to expire."""
+    """
+    Return when an attached file expires (Unix ms), or None if it has no expiry time.
+
+    A pinned file has none. Others get one only once they are archived, or their task has ended or
+    failed and no other task still needs it.
+    """
     store, backlog = node.replica.store, node.tasks
     if record.is_pinned:
         return None

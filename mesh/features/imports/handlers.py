@@ -107,7 +107,12 @@ def _contains(replica: Replica, folder: WorknodeId, issue: Issue) -> bool:
 
 
 async def _match(context: Context, issues: list[Issue], folder: WorknodeId) -> list[Issue]:
-    """Match rows that have no id to the items of an earlier import, and reuse their keys."""
+    """
+    Recognize which records that have no id in their file were already imported into *folder*.
+
+    They are matched by title and field values. Each match gets the identifier (key) that the
+    earlier import gave it, so that the item is updated rather than duplicated.
+    """
     await context.node.settled()
     replica = context.node.replica
     if not replica.store.exists(folder) or not any(map(is_keyed_by_title, issues)):

@@ -34,7 +34,11 @@ _PROGRESS: Final = frozenset({"status", "source_status", "progress", "closed_at"
 
 @frozen
 class Fingerprint:
-    """The key, title and field hashes by which a row is matched to an item imported earlier."""
+    """
+    What is compared to recognize a record that was imported before.
+
+    That is its import identifier (key), its title and the hashes of its fields.
+    """
 
     key: str
     kind: str
@@ -45,7 +49,11 @@ class Fingerprint:
     digests: SourceDigests
 
     def content(self, ignored: frozenset[str] = frozenset()) -> Hashable:
-        """Return the hashes of the row's field values, except its source id and those *ignored*."""
+        """
+        Return hashes of an imported record's field values, to recognize it in a later import.
+
+        The id that it has in the imported file is left out, as are the fields in *ignored*.
+        """
         registers = self.digests.registers.items()
         digests = (pair for pair in registers if pair[0] != "source_id" and pair[0] not in ignored)
         return frozenset(digests), frozenset(self.digests.sets.get(name) for name in _SETS)
@@ -70,7 +78,7 @@ _CHANGED: Final[tuple[_Rule, ...]] = (
 
 
 def is_keyed_by_title(issue: Issue) -> bool:
-    """Whether an imported row has no id in its source, so that its key derives from its title."""
+    """Whether a record has no id in the imported file, and so is identified by its title."""
     return title_key(str(issue.registers["title"])) in {issue.id, _NUMBERED.sub("", issue.id)}
 
 
@@ -103,9 +111,10 @@ def _text(value: Value) -> str:
 
 def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> list[Issue]:
     """
-    Give each row that has no id the key of the previously imported item that it matches.
+    Give each record without an id the identifier (key) of its match from an earlier import.
 
-    A row without a match gets an unused key. This keeps a repeated import from creating duplicates.
+    A record without a match gets an unused key. This keeps a repeated import from creating
+    duplicates.
     """
     rows = {issue.id: _fingerprint(issue) for issue in issues if is_keyed_by_title(issue)}
     fixed = {issue.id for issue in issues} - rows.keys()
@@ -140,7 +149,11 @@ def _fingerprint(issue: Issue) -> Fingerprint:
 
 
 def _levels(rows: Mapping[str, Fingerprint]) -> list[list[str]]:
-    """Group row keys by depth, so that parents are matched first. Rows in cycles come last."""
+    """
+    Group the ids of records to import by tree depth, so that parents are matched first.
+
+    Records whose parents form a cycle come last.
+    """
     children = defaultdict(list)
     for key, row in rows.items():
         children[row.digests.parent if row.digests.parent in rows else ""].append(key)

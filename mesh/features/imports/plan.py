@@ -113,7 +113,11 @@ class ImportPlan:
         return worknode_id(self.report.root, CLASS_SHARED, shared_key(source_id))
 
     def batches(self) -> Iterator[Batch]:
-        """Yield the import's batches of writes, omitting the empty ones that mark pauses."""
+        """
+        Yield the import's non-empty batches of writes.
+
+        `steps` also yields empty ones, only to give an async caller a chance to run other work.
+        """
         return (batch for batch in self.steps() if batch)
 
     def steps(self) -> Iterator[Batch]:

@@ -65,10 +65,11 @@ class SourceDigests:
     @classmethod
     def joined(cls, versions: Sequence[SourceDigests]) -> SourceDigests:
         """
-        Merge the field hashes that concurrent imports of one issue stored.
+        Merge the records of an issue's field hashes that concurrent imports each stored.
 
-        The result is the first version, with the set members of all versions, so that the next
-        import removes members that the source no longer has.
+        The first record wins, except for multi-valued fields such as labels, which keep the hashed
+        values of all records. The next import can then remove any value that its file no longer
+        has.
         """
         sets: dict[str, frozenset[bytes]] = {}
         for version in versions:

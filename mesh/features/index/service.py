@@ -238,8 +238,9 @@ class Index:
         """
         Queue the changed items for indexing, and return the last queue position.
 
-        Also queue items whose rows can change without a write of their own: tasks that lack an
-        approval, items with buffered writes, and items whose type was redefined.
+        Also queue items whose indexed data can change without a logged write to them: finished
+        tasks awaiting a review, as any new log entry may change whether one is required or valid;
+        items with writes not yet in the log; and items of a custom type whose definition changed.
         """
         replica, tables = self.node.replica, self._open_tables()
         replica.store.tree  # noqa: B018 - reading it applies queued moves
@@ -304,10 +305,10 @@ class Index:
 
     def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
-        Reindex completed tasks that may now lack an approval because *node* changed.
+        Reindex completed tasks that a change to the item *node* may have put back in review.
 
-        That can happen when the item gets a new completion check (gate), or moves to where one
-        applies.
+        A task is done only once a validator or person confirms that it passed its required checks
+        (gates). New ones can apply when the item gets a check, or moves below an item that has one.
         """
         known = json.loads(previous.gates) if previous and previous.gates else ()
         stamps = [hlc for hlc in item.gates if hlc not in known]
@@ -339,7 +340,11 @@ class Index:
         return self._store is not replica.store or self._basis != global_digest(replica)
 
     def _attach(self) -> None:
-        """Open the search index, or reopen it if the replica's state was replaced or redacted."""
+        """
+        Open the search index, or reopen it if it no longer reflects the node's data.
+
+        That happens when the node reloads its state, or a leaked secret is hidden (redacted) in it.
+        """
         if self._tables is not None and not self._is_outdated():
             return
         self._disconnect()

@@ -101,7 +101,11 @@ class Facts(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> Facts:
-        """Decode an index row's `facts` blob. Raises sqlite3.DatabaseError if it is damaged."""
+        """
+        Decode an indexed item's details, such as its status, attempts and time estimate.
+
+        Raises sqlite3.DatabaseError if the blob *data* is damaged.
+        """
         try:
             value: Any = decode_trusted(data)
             status, since_ms, runs, completion, duplication, sums = value

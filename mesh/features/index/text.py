@@ -61,7 +61,11 @@ async def search(
 
 
 def _candidates(index: Index, terms: Sequence[str]) -> Iterator[Where]:
-    """Yield SQL conditions, one per page, that select the rows that may contain all *terms*."""
+    """
+    Yield SQL conditions that together select the index rows that may contain all *terms*.
+
+    Each selects a limited batch of rows, so that no single query takes long.
+    """
     trigrams = list({term[at : at + 3]: None for term in terms for at in range(len(term) - 2)})
     if not trigrams or not has_tokenizer("trigram"):
         yield from (Where("text.key BETWEEN ? AND ?", keys) for keys in key_ranges(index))

@@ -47,7 +47,12 @@ class Prerequisite(WorknodeRef):
 
 
 class StartingPoint(TypedDict):
-    """What a task's git worktree starts from: its branch, earlier commits and prerequisites."""
+    """
+    What a task's git worktree starts from.
+
+    `branch` is the task's git branch, `change` the latest commit from an earlier attempt at it, and
+    `prerequisites` the commits of the completed tasks that it builds on.
+    """
 
     branch: str | None
     change: Change | None

@@ -22,9 +22,9 @@ class Target(TypedDict):
     """
     The git branch into which a task's commit is to be merged.
 
-    `repository` identifies the repository by its first commit. `checked` is whether the worker
-    asked for a test command to pass before the merge. `round` changes when a completed task is
-    reopened and worked on again.
+    `repository` identifies the repository by its first commit. `checked` is true if a test command
+    will have to pass before the merge. `round` is the timestamp at which the completed task was
+    last reopened, or 0 if it never was.
     """
 
     branch: str
@@ -48,8 +48,8 @@ class Landing(TypedDict):
     The record of how a task's commit was merged into its target branch.
 
     `commit` is the merge commit and `merged` its second parent. If there was nothing to merge, they
-    are the branch's tip and None. If the branch is shared between nodes without a git server
-    (`--via mesh`), `term` identifies the node that merged and its period in charge.
+    are the branch's tip and None. Without a git server (`--via mesh`), only one node at a time may
+    merge; `term` is then `EPOCH.NODE`, a takeover counter and that node's id.
     """
 
     branch: str

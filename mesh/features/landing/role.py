@@ -63,11 +63,12 @@ class Segment(TypedDict):
 
 class RoleView(TypedDict):
     """
-    The one node that may merge into a git branch (the lander), and the history it published.
+    The one node that may merge into a git branch (the lander), and the branch's history.
 
-    `epoch` increases whenever another node takes over. `handover` is the branch tip at which the
-    current lander took over. `segments` lists its git bundles, and `superseded` those of earlier
-    landers. `superseded_writes` changes whenever a write by an earlier lander arrives.
+    Landers share the history with peers as git bundles: `segments` lists the current lander's, and
+    `superseded` those of earlier ones. `superseded_writes` counts the updates made by earlier
+    landers. `epoch` increases when another node takes over, and `handover` is the branch tip at
+    that time.
     """
 
     folder: str
@@ -81,13 +82,21 @@ class RoleView(TypedDict):
 
 
 class Advanced(TypedDict):
-    """Whether the branch was still at the expected commit, and so has been advanced."""
+    """
+    Whether a shared git branch was moved forward to a new commit.
+
+    It stays unchanged if its tip was no longer the commit that the caller expected.
+    """
 
     advanced: bool
 
 
 class EarlierLanding(WorknodeRef):
-    """A task whose commit was merged by a node that used to be in charge of the target branch."""
+    """
+    A task whose commit was merged by a node that has since been replaced as the merging node.
+
+    Only one node at a time may merge into a git branch that is shared without a git server.
+    """
 
     commit: str
 
@@ -183,10 +192,11 @@ def _term(epoch: int, node: str) -> str:
 
 def term_and_merge_write(context: Context, repository: str, branch: str) -> tuple[str, Write]:
     """
-    Return this node's term as the branch's sole merger, and a write to submit with a merge.
+    Return the id of this node's term as a git branch's only merging node, and a write.
 
-    The write increments a counter. If another node has taken over meanwhile, the change makes it
-    check for merges that its own history lacks.
+    The write is submitted with a merge, and increments this node's update counter. If another node
+    has taken over meanwhile, that node sees the counter rise and looks for merges that are missing
+    from its copy of the branch.
     """
     role = _Role(context, repository, branch)
     return role.term, role.chain_write(role.term, role.require()["segments"])
@@ -200,7 +210,7 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     """
     Make this node the only one that may merge into a branch, starting at `commit`.
 
-    If `commit` is None, only check that this node is allowed to take charge of the branch.
+    If `commit` is None, only check that this node is allowed to take that role.
     """
     node, role = context.node, _Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
@@ -231,9 +241,10 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
 
 async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]:
     """
-    List the tasks merged into a branch by nodes that were previously in charge of it.
+    List the tasks whose commits were merged into a git branch by its former merging nodes.
 
-    Cost: O(tasks) if the branch has ever changed hands.
+    Only one node at a time may merge into the branch, and its successor may lack those merges.
+    Cost: O(tasks) if another node has ever taken over.
     """
     replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
@@ -250,7 +261,12 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
 
 
 async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
-    """Return a merged task to the merge queue, with the commit that was approved."""
+    """
+    Queue a task's approved commit for merging again, because its earlier merge was lost.
+
+    That happens if another node took over merging into the git branch without having received that
+    merge.
+    """
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     landing, target = landing_of(replica, task_id), target_of(replica, task_id)

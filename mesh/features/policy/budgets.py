@@ -208,8 +208,9 @@ def _own_attempt(context: Context, task_id: WorknodeId, attempt: int | None) -> 
         claim = caller.last_claim(replica, task_state)
         if claim is None:
             raise Precondition(
-                f"you have not claimed task {short}",
-                hint=f"name the attempt with --attempt; `mesh show {short}` lists them",
+                f"you have not claimed task {short}, so it is unclear which run of it used these "
+                "tokens, cost or time",
+                hint=f"give the run's number with --attempt; `mesh show {short}` lists them",
             )
         return claim.attempt
     if (caller.author, attempt) not in task_state.claims:

@@ -48,7 +48,11 @@ _GATED: Final = Where("gates IS NOT NULL") | (
 
 
 class NamedGate(GateRules):
-    """The name and rules of a check (gate) that a task must pass before it is completed."""
+    """
+    A named set of conditions (a gate) that a task must meet before it is completed.
+
+    Examples are a passing test command, a minimum test coverage and approval by a person.
+    """
 
     name: str
 
@@ -139,7 +143,8 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
         )
     if ("coverage" in gate.rules) != ("report" in gate.rules):
         raise UsageError(
-            "--coverage and --report must be used together",
+            "--coverage (the minimum test coverage) and --report (the lcov file to read it from) "
+            "must be used together",
             hint="for example: --coverage 95 --report coverage.lcov",
         )
     if args["where"]:

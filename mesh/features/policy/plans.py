@@ -66,7 +66,11 @@ _NONCE: Final = b"worknode-mesh plan violation"
 
 
 class ScopeView(TypedDict):
-    """The glob patterns of the files that may be changed in one work phase or by one agent."""
+    """
+    The glob patterns of the files that may be changed by one agent or in one project phase.
+
+    Phases are user-defined steps, such as `design` and `build`; one is current at a time.
+    """
 
     name: str
     files: list[str]
@@ -87,7 +91,11 @@ class PlanView(TypedDict):
 
 
 class CheckedPath(TypedDict):
-    """A path from the request, and its repository-relative form if it has one."""
+    """
+    A path that the caller may edit, according to `mesh plan check`.
+
+    `file` is the path relative to its git repository, or None if it is outside any.
+    """
 
     path: str
     file: str | None
@@ -95,7 +103,11 @@ class CheckedPath(TypedDict):
 
 @frozen
 class Scope:
-    """The glob patterns of the files that may be changed in one work phase or by one agent."""
+    """
+    The glob patterns of the files that may be changed by one agent or in one project phase.
+
+    Phases are user-defined steps, such as `design` and `build`; one is current at a time.
+    """
 
     name: str
     files: tuple[str, ...]
@@ -103,7 +115,12 @@ class Scope:
 
 @frozen
 class Plan:
-    """Rules on which files the tasks of a subtree may change, per work phase and per agent."""
+    """
+    Rules on which files the tasks of a subtree may change, per agent and per project phase.
+
+    Phases are user-defined, ordered steps such as `design` and `build`, each with its own file
+    patterns. `phase` is the current one.
+    """
 
     id: WorknodeId
     phase: str
@@ -115,9 +132,11 @@ class Plan:
 
     def postpones(self, labels: Collection[object]) -> bool:
         """
-        Return whether a task must wait because its *labels* name only later work phases.
+        Return whether a task must wait because it belongs to a later step of the project.
 
-        This applies only if the phases advance automatically.
+        The steps (phases), such as `design` and `build`, are ordered, and a task names its own in
+        *labels*. It waits only if the plan moves to the next step by itself, once the current
+        step's tasks are finished.
         """
         names = [scope.name for scope in self.phases]
         own = [index for index, name in enumerate(names) if name in labels]
@@ -127,8 +146,9 @@ class Plan:
         """
         Return why an agent known by these *names* may not change the file *path*; "" if it may.
 
-        With *is_committed*, the change is already in git, so files that earlier work phases allowed
-        are accepted too.
+        Each step (phase) of the project, such as `design` or `build`, lists the files that may be
+        changed during it. With *is_committed*, the change is already in git, so the files of
+        earlier steps are accepted too.
         """
         position = next(
             (index for index, scope in enumerate(self.phases) if scope.name == self.phase), None
@@ -182,10 +202,10 @@ def _current_phase(
     replica: Readable, subtree: WorknodeId, phases: Sequence[Scope], start: str
 ) -> str:
     """
-    Return the first work phase, from *start* on, whose tasks are not all finished.
+    Return the first project step (phase), from *start* on, whose tasks are not all finished.
 
-    A task belongs to a phase if it has the phase's name as a label. A phase with no tasks yet is
-    unfinished. Cost: O(open tasks).
+    A task belongs to a phase, such as `build`, if it has that name as a label. A phase with no
+    tasks yet is unfinished. Cost: O(open tasks).
     """
     store, names = replica.store, list(dropwhile(start.__ne__, (scope.name for scope in phases)))
 
@@ -221,9 +241,9 @@ def _scopes(stored: Json) -> tuple[Scope, ...]:
 
 def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
     """
-    Yield the file-change rules (plans) of an item and its ancestors, nearest first.
+    Yield the rules on which files tasks may change (plans) of an item and its ancestors.
 
-    All of them must be obeyed.
+    The nearest comes first. All of them must be obeyed.
     """
     for ancestor in (target_id, *ancestors_of(replica.store, target_id)):
         if (plan := plan_at(replica, ancestor)) is not None:
@@ -237,7 +257,7 @@ async def check_paths(
     context: Context, paths: Sequence[str], task: WorknodeId | None = None
 ) -> None:
     """
-    Refuse changes to files that the file-change rules (plans) of the caller's tasks forbid.
+    Refuse changes to files outside those that the caller's tasks are allowed to change.
 
     Args:
         context: The current call.
@@ -280,10 +300,8 @@ async def check_paths(
     reasons = "; ".join(why for _, why in list(violations.values())[:LISTED_MAX])
     raise PlanViolation(
         f"plan_violation: {reasons}{more}",
-        hint=(
-            "`mesh plan show` lists the files that may be changed; `mesh plan phase` switches to "
-            "another phase"
-        ),
+        hint="`mesh plan show` lists the files that may be changed in each step (phase) of the "
+        "project; `mesh plan phase` moves to another step",
     )
 
 
@@ -297,9 +315,9 @@ def _violations(
 
 async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
     """
-    Store an alert that an agent tried to change a forbidden file.
+    Store an alert that an agent tried to change a file outside those that *plan* allows.
 
-    There is at most one alert per agent, file and work phase.
+    There is at most one alert per agent, file and project step (phase), such as `build`.
     """
     replica, agent = context.node.replica, caller_name(context)
     folder = folder_named(replica.store, ALERTS)
@@ -351,7 +369,7 @@ def may_plan(context: Context) -> bool:
 
 
 def open_violations(context: Context, count: int) -> list[str]:
-    """Return the titles of the latest unresolved alerts about changes to forbidden files."""
+    """Return the titles of the latest open alerts about edits outside a task's allowed files."""
     replica = context.node.replica
     folder, titles = folder_named(replica.store, ALERTS), []
     for alert in reversed(replica.store.siblings(folder)):
@@ -385,7 +403,8 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
         )
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
         raise UsageError(
-            f"the plan has file rules for more than {PHASES_MAX} phases or {AGENTS_MAX} agents",
+            f"too many lists of files that tasks may change: a plan takes at most {PHASES_MAX} "
+            f"for project steps (--phase) and {AGENTS_MAX} for agents (--agent)",
             hint="split it into separate plans for smaller subtrees",
         )
     for scope in agents:
@@ -394,7 +413,8 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     rules = {"phases": phases, "agents": agents, "files_max": args["files"], "auto": args["auto"]}
     if any(scope["name"] == END for scope in phases):
         raise UsageError(
-            f"a phase of a plan cannot be named `{END}`, which is reserved for ending the plan",
+            f"a project step (--phase) cannot be named `{END}`: `mesh plan phase {END}` is "
+            "reserved for lifting the plan's restrictions on which files tasks may change",
             hint="choose another name",
         )
     first = phases[0]["name"] if phases else "always"
@@ -416,14 +436,19 @@ def _read_scope(text: str) -> ScopeView:
     name, sign, files = text.partition(":")
     if not sign or not name.strip():
         raise UsageError(
-            f"the rule {text!r:.80} does not start with a phase or agent name",
+            f"the list of allowed files {text!r:.80} does not start with the name of the project "
+            "step (phase) or agent that may change them",
             hint="write NAME: PATTERNS, such as 'build: src/**, tests/**'",
         )
     return {"name": name.strip(), "files": parse_patterns(files)}
 
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
-    """List the file-change rules (plans) of an item and its ancestors, nearest first."""
+    """
+    List the rules on which files tasks may change (plans) of an item and its ancestors.
+
+    The nearest comes first.
+    """
     replica, target_id = context.node.replica, _subtree(context, args["on"])
     ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
@@ -451,7 +476,12 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
 
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
-    """Switch a plan (rules on which files tasks may change) to another phase, or end it."""
+    """
+    Move a project to another of its steps (phases), such as from `design` to `build`.
+
+    The project's plan lists the files that tasks may change in each step. The name `end` ends the
+    plan, and with it those restrictions.
+    """
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
@@ -462,7 +492,11 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     names, wanted = [scope.name for scope in plan.phases], args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
-        raise UsageError(f"the plan has no phase {wanted!r:.60}", hint=f"choose one of {known}")
+        raise UsageError(
+            "the plan, which lists the files that tasks may change in each project step (phase), "
+            f"has no phase {wanted!r:.60}",
+            hint=f"choose one of {known}",
+        )
     is_end = wanted == END
     writes: list[Write] = [
         SetRegister(plan.id, NS_PLAN, "phase", None if is_end else wanted),
@@ -473,7 +507,12 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
 
 
 async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
-    """Check that the file-change rules of the caller's tasks allow it to edit these files now."""
+    """
+    Check that the caller's tasks are allowed to change these files.
+
+    A plan on a task or its ancestors can list the allowed files, per agent and for the project's
+    current step (phase), such as `design` or `build`.
+    """
     task = resolve(context.node.replica, args["on"]) if args["on"] else None
     folder = args["folder"] or "/"
     files = {path: in_repository(folder, path) for path in args["paths"]}

@@ -57,9 +57,11 @@ _Register = tuple[int, str]
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """
-    Refuse writes that bypass a task's required checks, file rules, merge or claim.
+    Refuse writes that would complete or release a task without meeting its requirements.
 
-    Returns audit records to add to the batch if an authorized person exempts tasks from such rules.
+    A task may have to pass checks, change only certain files, have its commit merged, or be ended
+    only by the agent that claimed it. Returns audit records to add to the batch if an authorized
+    person exempts tasks from checks or file restrictions.
     """
     store = context.node.replica.store
     by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
@@ -80,9 +82,10 @@ def _check_task(
     context: Context, task_id: WorknodeId, batch: Sequence[Write], ended: set[WorknodeId]
 ) -> None:
     """
-    Refuse writes to one task that would complete or release it against its rules.
+    Refuse writes that would complete or release one task without meeting its requirements.
 
-    *ended* holds every task for which the same batch writes a result.
+    Examples are required checks and the merge of its commit. *ended* holds every task for which the
+    same batch writes a result.
     """
     registers = {
         (write.ns, write.name): write.value for write in batch if isinstance(write, SetRegister)
@@ -131,8 +134,9 @@ def _check_completion(
     context: Context, task_id: WorknodeId, written: set[_Register], ended: set[WorknodeId]
 ) -> None:
     """
-    Refuse to complete a task that still needs checks, approval, a merge or the claim.
+    Refuse to complete a task whose checks, approval or git merge are still outstanding.
 
+    A task that must never run twice can also be completed only by the agent that claimed it.
     *written* holds the task's fields that the same batch sets, which may supply an approval.
     *ended* holds every task for which the batch writes a result.
     """
@@ -199,8 +203,8 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
     """
     Require the APPROVE permission to end another agent's claim on a restricted task.
 
-    A task is restricted if its claim needs a majority vote, if its work must be reviewed or merged,
-    or if it has rules on which files it may change.
+    A task is restricted if it must never run twice, if its work must be reviewed or merged, or if
+    it may change only certain files.
     """
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
@@ -223,10 +227,11 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
 
 def _lifted_rules(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
     """
-    Name the required checks and file rules that *batch* would lift from open tasks.
+    Name the rules that would no longer apply to open tasks after the writes in *batch*.
 
-    Moving *target* can take it and its descendants out of a rule's subtree, and editing it can make
-    it stop matching a rule's filter.
+    A rule requires a check before completion, or restricts which files a task may change. Moving
+    *target* can take it and its descendants out of a rule's subtree, and editing it can make it
+    stop matching a rule's filter.
     """
     replica = context.node.replica
     store = replica.store
@@ -287,9 +292,10 @@ def _edited(
 
 def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> Write:
     """
-    Return the write that records who exempted a task from required checks or file rules.
+    Return the write that records who exempted a task from the rules named in *lifted*.
 
-    Raises Denied unless the caller is a person with the APPROVE or PLAN permission.
+    These are checks that it had to pass, or restrictions on which files it may change. Raises
+    Denied unless the caller is a person with the APPROVE or PLAN permission.
     """
     namespaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
     namespace = next(
@@ -298,7 +304,8 @@ def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> W
     short, names = short_id(context.node.replica, target), ", ".join(lifted)
     if namespace is None or is_agent(context):
         raise Denied(
-            f"this change would exempt task {short} from {names}",
+            f"this change would exempt task {short} from required checks or restrictions on which "
+            f"files it may change: {names}",
             hint="ask a person with the permission APPROVE or PLAN to make it",
         )
     context.warn(f"{short} is no longer under {names}; the audit records this")

@@ -60,7 +60,11 @@ def folder(replica: Readable) -> WorknodeId:
 
 
 def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
-    """Return the id of the record for a process of the node *author*."""
+    """
+    Return the id of the tree item that stores a supervised OS process's replicated state.
+
+    The process is the one called *name* on the node whose public key is *author*.
+    """
     key = own_key(author, session_id(name))
     return worknode_id(folder(replica), CLASS_OWN, key)
 

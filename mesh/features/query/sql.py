@@ -67,7 +67,11 @@ class SqlResult(TypedDict):
 
 
 class SavedDatabase(SqlResult):
-    """The path of a saved SQLite copy of the tree and its number of items; `rows` is empty."""
+    """
+    The result of `mesh sql --save`: the new SQLite file's path and its number of items.
+
+    No query was run, so the inherited list of result `rows` is empty.
+    """
 
     file: str
     worknodes: int
@@ -87,8 +91,8 @@ async def sql(context: Context, args: SqlArgs) -> SqlResult:
         return await _save(context, Path(save))
     if save is not None:
         raise UsageError(
-            "a query cannot be combined with --save",
-            hint="run the query without --save, or save the copy without a query",
+            "a query cannot be combined with --save, which writes all items to a SQLite file",
+            hint="omit either the query or --save",
         )
     if query is None:
         raise UsageError(

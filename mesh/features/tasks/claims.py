@@ -176,10 +176,10 @@ def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
     """
-    Claim a task meant for another region (location), as in work stealing.
+    Claim a task meant for nodes at another site (region), as in work stealing.
 
-    With `--allow` or `--deny`, instead set whether nodes of other regions can obtain access to a
-    task group.
+    With `--allow` or `--deny`, instead set whether idle nodes at other sites can get a temporary
+    permission to claim the tasks of a group, which they may otherwise lack.
     """
     if args["allow"] is not None and args["deny"] is not None:
         raise UsageError("--allow and --deny cannot be combined", hint="omit one of them")
@@ -232,7 +232,8 @@ async def submit_claim(
     """
     Write a claim on a task, atomically with the writes in *more*.
 
-    For an exclusive task, first obtain the approval of a majority of the voting nodes.
+    If the task must never run twice (is exclusive), first have the claim approved by a majority of
+    the nodes designated for that, so that no concurrent claim can also succeed.
     """
     taking = context.node.tasks.claiming
     taking.append(claim.node)

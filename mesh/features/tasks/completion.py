@@ -126,7 +126,12 @@ async def _complete(
 
 
 async def _override(context: Context, task_id: WorknodeId, reason: str, text: str | None) -> None:
-    """Complete a task without its required checks, file rules or merge, and record who did so."""
+    """
+    Complete a task without meeting its requirements, and record who did so.
+
+    This skips its required checks, any restriction on which files it may change, and the merge of
+    its commit.
+    """
     replica = context.node.replica
     record = override_write(context, task_id, reason)
     if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
@@ -182,7 +187,11 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
 
 
 def _may_deliver(context: Context, task_id: WorknodeId) -> bool:
-    """Whether the caller has claimed the task, even if it lost the claim, and has no result yet."""
+    """
+    Whether the caller can report a result for the task without claiming it again.
+
+    It can if it has or once had a claim, and has not yet reported a result for its latest one.
+    """
     replica = context.node.replica
     task_state, caller = replica.store.task_state(task_id), Caller.of(context)
     own = caller.last_claim(replica, task_state)

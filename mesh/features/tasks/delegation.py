@@ -48,7 +48,12 @@ _MARGIN_MS: Final = 60_000
 
 
 class OptIn(TypedDict):
-    """A task group (swarm), and whether idle nodes of other regions may get access to it."""
+    """
+    A group of tasks (swarm), and whether idle nodes at other sites may help with them.
+
+    If so, a node with another location label (region) can get a temporary permission to claim and
+    work on the group's tasks.
+    """
 
     swarm: WorknodeRef
     allowed: bool
@@ -67,7 +72,12 @@ def _controller(node: Node) -> Delegation:
 
 
 async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
-    """Set whether idle nodes of other regions may get temporary access to a task group."""
+    """
+    Set whether idle nodes at other sites may help with the tasks of a group (swarm).
+
+    If so, a node with another location label (region) can get a temporary permission to claim and
+    work on those tasks.
+    """
     node, replica = context.node, context.node.replica
     swarm = resolve(replica, reference)
     short = short_id(replica, swarm)
@@ -93,10 +103,11 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
 
 def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     """
-    Return a predicate for whether this node's access to a task will last until it is done.
+    Return a predicate for whether this node may keep working on a task until it is done.
 
-    It matters only for temporary work-stealing grants. It is false if the task's group no longer
-    accepts outside help, or if the grant may expire before the result is written.
+    An idle node can get a temporary permission to help with another site's group of tasks. If it
+    has no other permission for the task, the predicate is false when the group no longer accepts
+    such help, or the permission may expire before the result is written.
     """
     permissions = permissions_of(node)
     if not any(map(is_helper_grant, permissions.of(node.node_key))):
@@ -118,10 +129,11 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
 
 async def wait_for_grant(context: Context, reference: str | None) -> bool:
     """
-    Wait for a peer to grant this idle node temporary access to another region's tasks.
+    Wait for a peer to permit this idle node to help, for a while, with another site's tasks.
 
-    Returns whether such a grant was expected. The wait ends `GRANT_WAIT_MS` after the calling agent
-    became idle, so a grant that never comes delays only the first of its calls.
+    The node's own permissions may not cover those tasks. Returns whether such a grant was expected.
+    The wait ends `GRANT_WAIT_MS` after the calling agent became idle, so a grant that never comes
+    delays only the first of its calls.
     """
     node = context.node
     under = resolve(node.replica, reference) if reference else None
@@ -146,7 +158,12 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
 
 
 async def serve(node: Node) -> None:
-    """Issue and revoke temporary work-stealing grants for idle peers, until cancelled."""
+    """
+    Issue and revoke temporary permissions for idle peers to work on another site's tasks.
+
+    This lets a peer whose own permissions do not cover those tasks help with them (work stealing).
+    It runs until cancelled.
+    """
     while True:
         await trio.sleep(STEP_S)
         await node.settled()

@@ -29,7 +29,8 @@ def expect_commit(task_id: WorknodeId, claim: Step, result: str | None = None) -
     """
     Return the write that defers a task's completion until its worker has made a git commit.
 
-    It applies to the given *claim*. *result* is the text that the agent has reported so far, if
+    The worker is the process that runs the coding agent and afterwards commits its changes. The
+    write applies to the given *claim*. *result* is the text that the agent has reported so far, if
     any.
     """
     return SetRegister(
@@ -39,9 +40,10 @@ def expect_commit(task_id: WorknodeId, claim: Step, result: str | None = None) -
 
 async def hold(context: Context, task_id: WorknodeId, result: str | None) -> bool:
     """
-    Save an agent's *result* for later if its worker process has yet to commit the work.
+    Save an agent's *result* for later if its changes have yet to be committed to git.
 
-    Returns True in that case; the task then stays claimed until the worker reports the git commit.
+    The worker process that runs the agent commits them after it exits. Returns True in that case;
+    the task then stays claimed until the worker reports the commit.
     """
     replica = context.node.replica
     claim = replica.store.task_state(task_id).holder
@@ -57,7 +59,12 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
 
 
 def held_result(context: Context, task_id: WorknodeId) -> str | None:
-    """Return the result text that the agent saved before its work was committed, if any."""
+    """
+    Return the result text that an agent reported before its changes were committed to git.
+
+    The text is kept until the worker process that runs the agent has made the commit, and the task
+    can be finished. Returns None if there is none.
+    """
     replica = context.node.replica
     claim = Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     return (claim and _stored(context, task_id, claim)) or None
@@ -67,9 +74,10 @@ def notes_writes(
     context: Context, task_id: WorknodeId, claim: Step, notes: str | None
 ) -> list[Write]:
     """
-    Return the write that appends a worker's *notes* to the result that its agent saved.
+    Return the write that appends *notes* to the result text that a coding agent reported.
 
-    Returns no write if there is no saved result, or if it already ends with these notes.
+    The notes come from the worker process that ran the agent and then committed its changes to git.
+    Returns no write if the agent reported no result, or if it already ends with these notes.
     """
     result = _stored(context, task_id, claim)
     if not result or not notes or result.endswith(notes):
@@ -80,9 +88,10 @@ def notes_writes(
 
 def _stored(context: Context, task_id: WorknodeId, claim: Step) -> str | None:
     """
-    Return the result text saved for *claim* while its work awaits a git commit.
+    Return the result text that the agent with *claim* reported ahead of its git commit.
 
-    Returns an empty string if none is saved yet, and None if no commit is expected.
+    The worker process that runs the agent commits after the agent exits, and only then finishes the
+    task. Returns an empty string if no text is saved yet, and None if no commit is expected.
     """
     stored = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
     if not isinstance(stored, dict) or stored.get("claim") != claim.hlc:

@@ -15,7 +15,8 @@ class RegionView(TypedDict):
     """
     The numbers of nodes, agents and ready tasks in one region (location).
 
-    `helped` counts the tasks that its agents completed on behalf of each other region.
+    `helped` counts, per other region, the tasks meant to run there that this region's agents
+    completed.
     """
 
     region: str

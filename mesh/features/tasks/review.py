@@ -219,9 +219,10 @@ async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -
 
 def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     """
-    Yield writes that close a task's unclaimed validation subtasks, which would block it.
+    Yield writes that close the unclaimed subtasks created to test a task's submitted work.
 
-    They are obsolete once the submitted work has been accepted or rejected.
+    They are obsolete once that work has been accepted or rejected, and as open subtasks they would
+    keep the task from being offered to agents again.
     """
     store, backlog = context.node.replica.store, context.node.tasks
     for child in store.tree.family(task_id):
@@ -366,7 +367,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
 
 
 def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
-    """Return whether the validation subtask *check* must still judge a task's submitted work."""
+    """Return whether the subtask *check*, which tests a task's submitted work, must still run."""
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:

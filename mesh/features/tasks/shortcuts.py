@@ -71,8 +71,8 @@ def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -
     status = next((status for status in wanted if status in statuses or not statuses), None)
     if status is None:
         raise Precondition(
-            f"{short_id(replica, item)} is a {kind}, and that kind of item has no status "
-            "that this command could set",
+            f"{short_id(replica, item)} is a {kind}, and none of the statuses of that kind of "
+            "item corresponds to this command",
             hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
         )
     return SetRegister(item, *STATUS, status)

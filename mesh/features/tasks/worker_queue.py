@@ -119,7 +119,11 @@ class _Waiter:
         return _claimed(self.context, task)
 
     def recall(self) -> None:
-        """Stop waiting for a task. A claim that is already being written is still returned."""
+        """
+        End this idle worker's wait to be given a task.
+
+        If a task is already being claimed for it, the worker still receives that task.
+        """
         self.deadline_s = trio.current_time()
         self._sleep.cancel()
 
@@ -161,9 +165,11 @@ class _Waiter:
 
     async def _wait(self, line: trio.StrictFIFOLock) -> None:
         """
-        Sleep until this worker is first in line, or, if it is, until the next change event.
+        Sleep until this idle worker should look for a task to claim again.
 
-        The polling interval and the request's deadline also end the sleep.
+        Idle workers queue for tasks in FIFO order. One wakes when it reaches the front, and from
+        then on at each change event. The polling interval and the request's deadline also end the
+        sleep.
         """
         period_s = _FOLLOWER_POLL_S if self._events is None else _POLL_S
         self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))

@@ -225,7 +225,11 @@ def _warn_of_conflicts(context: Context, worknode_id: WorknodeId) -> None:
 
 
 def _warn_if_hidden(context: Context, worknode_id: WorknodeId) -> None:
-    """Warn the caller if a new or edited item is archived, or a new task cannot be offered."""
+    """
+    Warn the caller if a new or edited item is archived, or agents will not get a new task.
+
+    A task is withheld from agents if, for example, its subtree is paused.
+    """
     replica, backlog = context.node.replica, context.node.tasks
     short = short_id(replica, worknode_id)
     if is_archived(replica.store, worknode_id):

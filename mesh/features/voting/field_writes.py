@@ -54,9 +54,9 @@ async def submit(
     """
     Apply the writes of one update, each at the consistency level configured for its field.
 
-    A field at the `consensus` level is written only after a majority of the voting nodes agrees;
-    *expect* lists values that it must currently have. With *local*, writes that need no vote are
-    buffered on this node and replicated later.
+    A field at the `consensus` level is written only after a majority of designated nodes approves
+    the new value; *expect* lists values that it must currently have. With *local*, writes that need
+    no approval are buffered on this node and replicated later.
 
     Raises:
         Conflict: A field that needs a vote was changed concurrently; nothing is written.
@@ -76,7 +76,8 @@ async def submit(
             item.write.name for item in decided if isinstance(item.write, SetRegister)
         )
         raise UsageError(
-            f"the fields {names} each need a majority vote, so they cannot be changed together",
+            f"the fields {names} cannot be changed together: a majority of nodes must approve "
+            "each one's new value, in a separate vote",
             hint="change one field at a time",
         )
     # A caller that disconnects must not keep a decision from being published; this is brief.
@@ -127,10 +128,10 @@ async def _decide(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
     """
-    Put a field's new value to a majority vote, and return the writes that record the decision.
+    Ask a majority of nodes to approve a field's new value; return the writes that record it.
 
-    Raise `Conflict` if another node's different value won. At the `auto` consistency level, fall
-    back to an ordinary write if no majority responds.
+    Raise `Conflict` if another node's different value won. If the field's consistency level is
+    `auto`, fall back to an ordinary write if no majority responds.
     """
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
@@ -167,13 +168,14 @@ async def _request_decision(
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
         raise Precondition(
-            f"the field {write.name} needs a majority vote, but no voting nodes are set for it",
+            f"each change to the field {write.name} needs approval by a majority of designated "
+            "nodes (voters), but none are set for it",
             hint="add some with `mesh voters add NODE`, then repeat `mesh levels set`",
         )
     if len(value) > VALUE_BYTES_MAX:
         raise UsageError(
-            f"the value of {write.name} has {len(value)} bytes, and the limit for a field that "
-            f"nodes vote on is {VALUE_BYTES_MAX}",
+            f"the value of {write.name} has {len(value)} bytes, and the limit is "
+            f"{VALUE_BYTES_MAX} for a field whose changes a majority of nodes must approve",
             hint="keep a long text in another field",
         )
     # Do not yield here: the condition must be checked against the state of that decision.
@@ -188,8 +190,8 @@ async def _request_decision(
     if verify_decision(level.groups[-1], write.node, outcome.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
-            "the vote's result is not signed by a majority of the voting nodes, so the update "
-            "may not have happened",
+            "the update may not have happened: a majority of nodes must approve each change to "
+            "this field, and the response lacks their signatures",
             hint="repeat the update",
         )
     return outcome

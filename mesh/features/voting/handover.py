@@ -18,9 +18,11 @@ from mesh.worknode.voters import nearest_voters
 
 async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:
     """
-    If *certificate* transfers a run-once task to new voting nodes, record it on the task.
+    If *certificate* changes which nodes approve a task's claims, record it on the task.
 
-    Return whether it was such a certificate.
+    A task that must never run twice is claimed only with approval by a majority of certain nodes.
+    Such a certificate is their signed agreement to pass that duty to other nodes. Return whether
+    *certificate* was one.
     """
     try:
         Succession.decode(certificate)
@@ -32,9 +34,10 @@ async def publish(context: Context, task: WorknodeId, certificate: bytes) -> boo
 
 async def hand_over(context: Context, subtree: WorknodeId) -> int:
     """
-    Transfer a subtree's open run-once (exclusive) tasks to the nodes that now vote on claims.
+    Make a subtree's current voting nodes the ones that approve claims on its open tasks.
 
-    Each transfer must be approved by a majority of the task's previous voting nodes.
+    Each task that must never run twice records the nodes that decide, by majority, who may claim
+    it. Changing that record needs a majority of the nodes that it names so far.
 
     Returns:
         The number of tasks that keep their previous voting nodes, for example because they are

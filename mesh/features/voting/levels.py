@@ -52,7 +52,12 @@ VOTED_LEVELS: Final = frozenset({"consensus", "auto"})
 
 
 class LevelView(TypedDict):
-    """A field's consistency level as displayed: the subtree it is set on, and its voting nodes."""
+    """
+    How nodes coordinate writes to a field (its consistency level), as displayed.
+
+    `under` is the subtree that the setting applies to. If each new value needs approval by a
+    majority of certain nodes, `decided_by` names them.
+    """
 
     level: LevelName
     under: str
@@ -62,20 +67,30 @@ class LevelView(TypedDict):
 
 
 class FieldLevel(LevelView):
-    """A field's name, with the consistency level that is configured for writes to it."""
+    """A field's name, with how nodes coordinate writes to it (its consistency level)."""
 
     field: str
 
 
 class EffectiveLevel(LevelView):
-    """A field's configured consistency level, with the one that a write would use now, and why."""
+    """
+    How nodes coordinate writes to a field: the configured level, the one used now, and why.
+
+    They differ for the level `auto`, which asks a majority of nodes to approve each write only
+    while writes often conflict.
+    """
 
     now: LevelName
     why: str
 
 
 class Levels(TypedDict, total=False):
-    """The part of `mesh show` output that lists an item's fields with a set consistency level."""
+    """
+    The part of `mesh show` output that lists an item's fields with a configured consistency.
+
+    The levels are `local` (replicated after a delay), `eventual` (replicated at once), `consensus`
+    (approved by a majority of nodes first) and `auto` (one of the last two).
+    """
 
     levels: dict[str, EffectiveLevel]
 
@@ -91,7 +106,8 @@ async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
         _, keys = nearest_voters(replica.store, subtree)
         if not keys:
             raise Precondition(
-                "no voters (nodes that decide by majority) are set for this subtree",
+                "no voters are set for this subtree: this consistency level needs nodes that "
+                "approve, by majority, each change to the field",
                 hint="add three nodes that are usually online: mesh voters add NODE",
             )
         register = read_fields(replica, subtree).register(NS_CONFIG, LEVEL_PREFIX + name)
@@ -146,22 +162,25 @@ def _parse_field(context: Context, text: str) -> tuple[str, Field]:
 def _check_level_applies(name: str, field: Field, level: str) -> None:
     if level == "local" and field.type not in _BUFFERABLE:
         raise UsageError(
-            f"the field {name} cannot have the consistency level `local` (buffered): it is a "
-            f"{field.type}, whose writes always replicate immediately",
+            f"the field {name} cannot have the consistency level `local`, which sends writes to "
+            f"peers only after a delay: it is a {field.type}, whose writes always "
+            "replicate immediately",
             hint="use the consistency level `eventual` for it",
         )
     if level not in VOTED_LEVELS:
         return
     if field.type != "register" or field.ns not in _DECIDABLE:
         raise UsageError(
-            f"the field {name} cannot be decided by vote: it is not a single value that all "
-            "members may write",
+            f"changes to the field {name} cannot be decided by vote: nodes can approve, by "
+            "majority, only a single value (not a set, counter or log) that needs no special "
+            "permission to write",
             hint="choose another field; `mesh kind list` shows their types",
         )
     kind = name.rpartition(".")[0]
     if field.name in _COMMAND_FIELDS and kind in {"", *CLAIMABLE, *_COMMAND_KINDS}:
         raise UsageError(
-            f"the field {name} is written by dedicated commands, so it cannot be decided by vote",
+            f"the field {name} is written by dedicated commands, so its changes cannot be decided "
+            "by vote (approved by a majority of nodes)",
             hint="to decide by vote who claims a task, create it with: mesh create --exclusive",
         )
 
@@ -182,8 +201,9 @@ def effective_level(
     """
     Return the consistency level that a write to a field would use now, and the reason.
 
-    The level `auto` resolves to `consensus` if writes often conflict and a majority of the voting
-    nodes is reachable, and otherwise to `eventual`.
+    The level `auto` resolves to `consensus`, where a majority of designated nodes approves each
+    write, if writes often conflict and that majority is reachable. Otherwise it resolves to
+    `eventual`, which needs no approval.
     """
     replica = context.node.replica
     if level.name != "auto":
@@ -198,7 +218,7 @@ def effective_level(
 
 
 def level_view(context: Context, level: Level) -> LevelView:
-    """Describe a field's consistency level for output, including the nodes that vote on writes."""
+    """Describe a field's consistency level for output, with any nodes that must approve writes."""
     label = context.labels()
     return {
         "level": level.name,

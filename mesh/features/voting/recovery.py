@@ -49,9 +49,11 @@ _WARNING: Final = "the task may run twice: an absent node may have started or fi
 
 class Recovery(TypedDict):
     """
-    The result of recovering a stuck run-once task: its claim was released, or it was replaced.
+    The result of unblocking a task that must never run twice and waited for lost nodes.
 
-    `removed_voters` names the unavailable nodes that no longer vote on claims in that subtree.
+    Either its claim was released, or it was cancelled and replaced by a copy (`successor`). A
+    majority of certain nodes must approve each claim on such tasks; `removed_voters` names the
+    unavailable ones that were dropped from that group.
     """
 
     task: WorknodeRef
@@ -63,10 +65,11 @@ class Recovery(TypedDict):
 
 async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
     """
-    Unblock a run-once (exclusive) task whose claimant or voting nodes are permanently gone.
+    Unblock a task that must never run twice, and that waits for permanently lost nodes.
 
-    Either the claim is released, or the task is replaced by a copy with voting nodes that are
-    available. The task may then run twice.
+    Its claim does not expire, and a new one needs approval by a majority of certain nodes. If only
+    the claimant is gone, the claim is released. Otherwise the task is replaced by a copy whose
+    claims the available nodes approve. The task may then run twice.
     """
     node = context.node
     await node.settled()
@@ -95,10 +98,10 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
 
 def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     """
-    Return the nodes that vote on claims of a run-once task, after checking it can be stuck.
+    Return the nodes that decide, by majority, who may claim a task that is to be unblocked.
 
-    Raise `Precondition` if this node is stopped, or the task is not run-once (exclusive), has
-    ended, or is claimed by a reachable node.
+    Raise `Precondition` if this node is stopped, or if lost nodes cannot be what blocks the task:
+    its claims need no such vote, it has ended, or its claimant is reachable.
     """
     node, replica = context.node, context.node.replica
     record, short = replica.store.worknodes.get(task), short_id(replica, task)
@@ -109,7 +112,8 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
         )
     if record is None or not record.is_exclusive:
         raise Precondition(
-            f"{short} is not an exclusive (run-once) task, so it needs no recovery",
+            f"{short} is not an exclusive (run-once) task, so lost nodes cannot block it and it "
+            "needs no recovery",
             hint=f"to release its claim: mesh release --force {short}",
         )
     if (task_state := replica.store.task_state(task)).is_ended:
@@ -129,10 +133,11 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
 
 async def _reject_if_claimable(context: Context, task: WorknodeId) -> None:
     """
-    Raise `Precondition` if a run-once task can be claimed normally, and so needs no recovery.
+    Raise `Precondition` if a task can be claimed normally, and so need not be unblocked.
 
-    It tests this by claiming and releasing the task. If the voting nodes refuse, they have already
-    approved a claim that never reached the log, so the task is stuck.
+    It tests this by claiming and releasing the task. If the nodes that must approve its claims
+    refuse, they have already approved one that never reached the replicated log, so nobody else can
+    claim the task.
     """
     node = context.node
     try:
@@ -144,8 +149,8 @@ async def _reject_if_claimable(context: Context, task: WorknodeId) -> None:
     await node.submit([ReleaseTask(task)], session=context.session)
     short = short_id(node.replica, task)
     raise Precondition(
-        f"{short} is not stuck: no agent has claimed it, and a majority of its voting nodes is "
-        "reachable",
+        f"{short} is not stuck: no agent has claimed it, and a majority of the nodes that must "
+        "approve a claim on it is reachable",
         hint=f"claim it as usual: mesh claim {short}",
     )
 
@@ -154,9 +159,11 @@ async def _replace(
     context: Context, task: WorknodeId, audit_write: Write
 ) -> tuple[WorknodeId, list[NodeKey]]:
     """
-    Cancel a stuck run-once task, and create a copy on which the available nodes can vote.
+    Cancel a task that nobody can claim any more, and create a copy that can be claimed.
 
-    Return the copy's id, and the unavailable nodes that were removed from the subtree's voters.
+    Each claim needs approval by a majority of the subtree's voting nodes; if no majority is
+    available, the unavailable ones are dropped from that group. Return the copy's id and the
+    dropped nodes.
     """
     node, replica = context.node, context.node.replica
     store = replica.store
@@ -168,8 +175,9 @@ async def _replace(
         remaining = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
         if not remaining:
             raise Precondition(
-                "cannot replace the stuck task: no voting node is available to approve claims on "
-                "it, and this node cannot vote either",
+                "cannot replace the unclaimable task with a copy: claims on the copy would need "
+                "approval by designated nodes (voters), but none is available and this node "
+                "cannot be one",
                 hint="make a running node a voter: mesh voters add NODE",
             )
         writes.append(voters_write(subtree, remaining))
@@ -200,7 +208,7 @@ async def _replace(
 
 
 def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
-    """Copy a stuck task's fields and required checks to the task that replaces it."""
+    """Copy a task's fields and required checks to the new task that replaces it."""
     fields = read_fields(context.node.replica, task)
     for ns, name, cell_type in fields.cell_keys():
         is_setting = name in _HIDDEN_SETTINGS or not name.startswith(HIDDEN)
@@ -216,9 +224,10 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
 
 def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
     """
-    Move a stuck task's subtasks and file-change rules (plans) to the task that replaces it.
+    Move a task's subtasks, and its rules on which files may be changed, to its replacement.
 
-    Tasks that depend on the stuck task are made to depend on the replacement too.
+    The original is being cancelled because lost nodes keep anyone from claiming it. Tasks that
+    depend on it are made to depend on the replacement too.
     """
     replica, backlog = context.node.replica, context.node.tasks
     for child in replica.store.siblings(task):

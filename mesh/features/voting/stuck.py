@@ -18,7 +18,12 @@ Cause: TypeAlias = Literal["no_majority", "holder_away"]
 
 
 class StuckTask(WorknodeRef):
-    """A run-once task that cannot be claimed, and the unavailable nodes that it is waiting for."""
+    """
+    A task that nobody can claim while the nodes in `waits_for` are unavailable.
+
+    The task must never run twice, so a claim on it does not expire, and a new claim needs approval
+    by a majority of certain nodes. Either its claimant or that majority is missing.
+    """
 
     cause: Cause
     waits_for: list[str]
@@ -32,9 +37,10 @@ def reachable(node: Node) -> set[NodeKey]:
 
 def abstaining(node: Node) -> set[NodeKey]:
     """
-    Return the nodes known not to vote because they lost their record of past votes.
+    Return the nodes known to take no part in majority decisions on claims and field writes.
 
-    Only this node and its connected peers are considered.
+    They lost their record of past votes, and so could contradict one. Only this node and its
+    connected peers are considered.
     """
     keys = {key for key, hello in node.hellos().items() if (EXT_ABSTAINS, True) in hello.ext}
     if abstains(node.replica.entry_store.reader.meta, node.node_key):
@@ -43,23 +49,27 @@ def abstaining(node: Node) -> set[NodeKey]:
 
 
 def able_to_vote(node: Node) -> set[NodeKey]:
-    """Return the nodes that can vote now: they are reachable and have their voting records."""
+    """
+    Return the nodes that can now take part in majority decisions on claims and field writes.
+
+    They are reachable, and have not lost the record of their past votes in a restore or repair.
+    """
     return reachable(node) - abstaining(node)
 
 
 def has_majority(keys: Collection[NodeKey], able: set[NodeKey]) -> bool:
-    """Whether more than half of the voting nodes in *keys* are in the set *able*."""
+    """Whether more than half of the nodes *keys*, as needed to win a vote, are in *able*."""
     return 2 * len(able.intersection(keys)) > len(keys)
 
 
 def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
-    """Whether a majority of the voting nodes *keys* is reachable and able to vote now."""
+    """Whether a majority of the nodes *keys* is available now to approve a task claim or write."""
     return has_majority(keys, able_to_vote(context.node))
 
 
 async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[WorknodeId]:
     """
-    Return the unfinished run-once (exclusive) tasks below *subtree*.
+    Return the unfinished tasks below *subtree* that must never run twice (exclusive tasks).
 
     Cost: O(open tasks), yielding to other work in between.
     """
@@ -76,10 +86,11 @@ async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[Worknode
 
 def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
     """
-    Return the node that has claimed a run-once task, or been approved by vote to claim it.
+    Return the node that has claimed, or been approved to claim, a task that must run only once.
 
-    A node can die after the vote but before it publishes its claim. Only the voting nodes know of
-    that approval, so it is found only if this node is one of them and its Raft group is running.
+    A majority of designated nodes approves each claim, and a node can die after that vote but
+    before it publishes its claim. Only those nodes know of the approval, so it is found only if
+    this node is one of them and its Raft group is running.
     """
     replica = node.replica
     if (claim := replica.store.task_state(task).holder) is not None:
@@ -94,9 +105,10 @@ def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
 
 async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
     """
-    Return the run-once tasks below *subtree* that cannot be claimed, most urgent first.
+    Return the tasks below *subtree* that unavailable nodes block, most urgent first.
 
-    Either the node that claimed the task or a majority of its voting nodes is unavailable.
+    These tasks must never run twice, so a claim on one does not expire, and a new claim needs
+    approval by a majority of certain nodes. Either the claimant or that majority is unavailable.
     """
     node, label = context.node, context.labels()
     tasks = await open_exclusive_tasks(node, subtree)

@@ -41,7 +41,12 @@ STUCK_LISTED_MAX: Final = 100
 
 
 class VoterView(TypedDict):
-    """A node that votes on claims: whether it is reachable, the Raft leader, or unable to vote."""
+    """
+    The state of a node that helps decide, by majority, who may claim a run-once task.
+
+    `heard` means that it is reachable, `leads` that it is the Raft leader, and `abstains` that it
+    lost its record of past votes and cannot vote.
+    """
 
     node_id: str
     name: str
@@ -51,7 +56,12 @@ class VoterView(TypedDict):
 
 
 class VotersView(TypedDict):
-    """The nodes that vote on claims of a subtree's run-once tasks, and the tasks that are stuck."""
+    """
+    The nodes that decide by majority who may claim a subtree's run-once tasks.
+
+    The vote keeps two agents from running such a task. `stuck` lists the tasks that nobody can
+    claim because their claimant, or a majority of these nodes, is unavailable.
+    """
 
     under: str
     voters: list[VoterView]
@@ -63,9 +73,10 @@ class VotersView(TypedDict):
 
 class StaleLevel(TypedDict):
     """
-    A field whose writes are still voted on by the previous set of voting nodes.
+    A field whose new values are still approved by a subtree's former voting nodes.
 
-    That lasts until the field's consistency level is set again.
+    Each write to such a field needs a majority of them. The current voting nodes take over when
+    `mesh levels set` is repeated for the field.
     """
 
     field: str
@@ -74,10 +85,11 @@ class StaleLevel(TypedDict):
 
 class VotersChange(VotersView):
     """
-    The result of changing which nodes vote on claims of a subtree's run-once tasks.
+    The result of changing which nodes decide, by majority, who may claim a subtree's tasks.
 
-    `stay` is the number of open tasks that could not be transferred to the new voting nodes, and
-    `fields` lists the fields that are still voted on by the previous ones.
+    Only tasks that must never run twice need that vote. `stay` counts the open ones that the
+    previous nodes still decide. `fields` lists the fields whose writes still need approval by a
+    majority of the previous nodes.
     """
 
     stay: int
@@ -89,9 +101,10 @@ class VotersChange(VotersView):
 
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """
-    Add nodes to those that vote on claims of a subtree's run-once (exclusive) tasks.
+    Add nodes to those that decide by majority who may claim a subtree's run-once tasks.
 
-    Open tasks are transferred to the enlarged group.
+    The vote keeps two agents from running such a task. Where possible, the enlarged group also
+    takes over that decision for the tasks that are already open.
     """
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
@@ -100,16 +113,15 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     for key, reference in new.items():
         if key in unable and key not in keys:
             raise Precondition(
-                f"the node {reference!r:.80} cannot vote: it lost its record of past votes "
-                "in a restore or repair",
-                hint=(
-                    "give it a new key: run `mesh invite` here, then `mesh doctor --repair "
-                    "--ticket TICKET` on that node"
-                ),
+                f"the node {reference!r:.80} cannot vote on who may claim a task: it lost its "
+                "record of past votes in a restore or repair",
+                hint="give it a new key: run `mesh invite` here, then `mesh doctor --repair "
+                "--ticket TICKET` on that node",
             )
     if len(wanted := keys | new.keys()) > VOTERS_MAX:
         raise Precondition(
-            f"that would make {len(wanted)} voting nodes, and the limit is {VOTERS_MAX}",
+            f"that would make {len(wanted)} nodes that vote on who may claim a task, and the "
+            f"limit is {VOTERS_MAX}",
             hint="remove one first: mesh voters remove NODE",
         )
     if wanted != keys:
@@ -119,9 +131,10 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
 
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     """
-    Remove nodes from those that vote on claims of a subtree's run-once (exclusive) tasks.
+    Remove nodes from those that decide by majority who may claim a subtree's run-once tasks.
 
-    Open tasks are transferred to the remaining group.
+    The vote keeps two agents from running such a task. Where possible, the remaining group also
+    takes over that decision for the tasks that are already open.
     """
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
@@ -132,8 +145,9 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     for key, reference in removed.items():
         if key not in keys:
             raise NotFound(
-                f"{reference!r:.80} is not a voting node for that subtree",
-                hint="list the voting nodes: mesh voters list",
+                f"{reference!r:.80} is not one of the nodes (voters) that decide, by majority, "
+                "who may claim that subtree's run-once tasks",
+                hint="list them: mesh voters list",
             )
     await context.submit([voters_write(subtree, set(keys) - removed.keys())])
     return await _hand_over_and_report(context, subtree)
@@ -141,9 +155,10 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
 
 async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> VotersChange:
     """
-    Transfer open run-once tasks to the subtree's new voting nodes, and report the outcome.
+    Let a subtree's new voting nodes decide who may claim its open tasks; report the outcome.
 
-    The report includes the tasks and fields that remain with the previous voting nodes.
+    This concerns only tasks that must never run twice, each claim of which needs a majority vote.
+    The report includes the tasks, and the field writes, that the previous nodes still decide.
     """
     remaining = await hand_over(context, subtree)
     store = context.node.replica.store
@@ -157,7 +172,11 @@ async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> Voters
 
 
 def voters_write(subtree: WorknodeId, keys: Collection[NodeKey]) -> Write:
-    """Return the write that sets which nodes vote on claims of a subtree's run-once tasks."""
+    """
+    Return the write that sets which nodes decide who may claim a subtree's run-once tasks.
+
+    A majority of them must approve each claim, so that two agents never run the same task.
+    """
     value: Value = (TAG_LIST, *sorted(keys)) if keys else None
     return SetRegister(subtree, NS_CONFIG, FIELD, value)
 
@@ -180,7 +199,12 @@ def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> 
 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
-    """List a subtree's voting nodes, whether a majority is available, and any stuck tasks."""
+    """
+    List the nodes that decide by majority who may claim a subtree's run-once tasks.
+
+    Also report whether a majority is available, and which tasks nobody can claim (are stuck)
+    because that majority, or the node that claimed them, is unavailable.
+    """
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     return await _voters_view(context, subtree)
@@ -219,7 +243,8 @@ async def why_exclusive(
     """
     Return why claims of a new task should need a majority vote, or None if they should not.
 
-    Such a task is called exclusive. The user may request it, or an ancestor's setting may.
+    The vote, among designated nodes, keeps two agents from both claiming and running the task,
+    which is then called exclusive. The user may request it, or an ancestor's setting may.
     """
     if is_requested:
         return "requested at creation"
@@ -241,8 +266,9 @@ async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
     """
     Decide from recent conflicts whether claims of a new task should need a majority vote.
 
-    Return the reason if agents often started the same task twice and a majority of the voting nodes
-    is reachable; otherwise None.
+    The vote, among designated nodes, keeps two agents from both claiming the task. Return the
+    reason if agents often started the same task twice and a majority of those nodes is reachable;
+    otherwise None.
     """
     replica = context.node.replica
     last = (await memory_index(context.node)).ended(ENDED_MAX)
@@ -259,19 +285,20 @@ def should_use_voters(
     context: Context, keys: Collection[NodeKey], conflicts: int, total: int
 ) -> bool:
     """
-    Whether conflicts justify majority voting, in the mode that chooses this automatically.
+    Whether, in `auto` mode, claims on a new task should need approval by a majority of nodes.
 
-    They do if *conflicts* is a large share of the *total* recent tasks or writes, and a majority of
-    the voting nodes *keys* is reachable.
+    They should if many (*conflicts*) of the *total* recent tasks were started twice, and a majority
+    of the approving nodes *keys* is reachable.
     """
     return is_frequent(conflicts, total) and can_decide(context, keys)
 
 
 def is_frequent(conflicts: int, total: int) -> bool:
     """
-    Whether *conflicts* among *total* recent tasks or writes are enough to justify voting.
+    Whether nodes collide often enough that a majority should approve each claim or write.
 
-    The threshold is higher than what a single dropped connection would cause.
+    *conflicts* is how many of the *total* recent tasks were started twice, or writes were
+    concurrent. The threshold is higher than what a single dropped connection would cause.
     """
     return conflicts >= max(CONFLICTS_MIN, CONFLICTS_SHARE * total)
 
@@ -280,14 +307,17 @@ def exclusive_task_writes(
     composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
 ) -> list[Write]:
     """
-    Adapt the writes that create a task so that each claim needs a majority vote of *keys*.
+    Adapt the writes that create a task so that two agents can never claim it at once.
 
-    *why* is stored as the reason that the task is run-once (exclusive).
+    Each claim will need approval by a majority of the nodes whose public keys are *keys*. *why* is
+    stored as the reason for making the task exclusive in this way.
     """
     if has_key:
         # With a key, any member could have created the same task with other voters.
         raise UsageError(
-            "an exclusive (run-once) task cannot have a deduplication --key",
+            "a task that must never run twice (exclusive) cannot have a deduplication --key: "
+            "another node could create the same task with that key and let a second agent claim "
+            "it",
             hint="omit --key or --exclusive",
         )
     create, *fields = composed.writes
@@ -299,7 +329,8 @@ def exclusive_task_writes(
         )
     if not keys:
         raise Precondition(
-            "no voters (nodes that decide by majority) are set for this subtree",
+            "no voters are set for this subtree: a task that must never run twice needs nodes "
+            "that decide, by majority, who may claim it",
             hint="add three nodes that are usually online: mesh voters add NODE",
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
@@ -309,7 +340,12 @@ def exclusive_task_writes(
 
 
 def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
-    """Return the names of the nodes that vote on claims of a task; None if claims need no vote."""
+    """
+    Return the names of the nodes that decide, by majority, which agent may claim a task.
+
+    Only a task that must never run twice (an exclusive one) needs that vote; for others, return
+    None.
+    """
     record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
         return None
@@ -321,7 +357,8 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     """
     Return the writes that claim a task, first obtaining a majority vote if the task needs one.
 
-    For such a run-once (exclusive) task, the writes include the voting nodes' signed certificate.
+    A task that must never run twice (an exclusive one) does: designated nodes approve one claimant
+    at a time, and the writes include their signed approval.
 
     Raises:
         Conflict: Another agent has claimed the task.
@@ -341,12 +378,11 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(
-            f"{short_id(replica, claim.node)} cannot be claimed: each claim needs a majority "
-            "vote, but the task has no voting nodes",
-            hint=(
-                "replace it with a copy that can be claimed: mesh voters recover "
-                f"{short_id(replica, claim.node)}"
-            ),
+            f"{short_id(replica, claim.node)} cannot be claimed: a majority of the nodes recorded "
+            "on this run-once task must approve each claim or change to that list, but it lists "
+            "none",
+            hint="replace it with a copy that can be claimed: mesh voters recover "
+            f"{short_id(replica, claim.node)}",
         )
     certificate = await context.node.request(
         lambda number: Decide(

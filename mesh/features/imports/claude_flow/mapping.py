@@ -52,7 +52,7 @@ def first_value(record: dict[str, Any], *names: str) -> Any:
 
 
 def holders_of(record: dict[str, Any]) -> list[str]:
-    """Return the agents assigned to a Claude Flow task, whether or not they are still running."""
+    """Return the agents assigned to a task being imported, whether or not they still run."""
     claimant = fields_of(record.get("claimant"))
     holders = [agent for name in _HOLDERS for agent in _names(record.get(name))]
     return [*holders, *_names(first_value(claimant, "agentId", "userId"))]
@@ -76,9 +76,9 @@ class _Task:
 @define
 class Mapping:
     """
-    Converts Claude Flow's rows to items to import. Cost: O(rows).
+    Converts the records of Claude Flow, an agent orchestrator, to items to import.
 
-    Add all rows first; `finish` then resolves the references between them.
+    Add all records (rows) first; `finish` then resolves the references between them. Cost: O(rows).
     """
 
     items: dict[str, Item] = field(factory=dict)
@@ -181,7 +181,7 @@ class Mapping:
 
     def amend(self, row: Row, ident: str, swarm: str, record: dict[str, Any]) -> bool:
         """
-        Update a collected task's status, agents and result from a later Claude Flow row.
+        Update a task being imported with the status, agents and result in a later record of it.
 
         Return False if no task with the id *ident* has been collected.
         """
@@ -215,7 +215,11 @@ class Mapping:
         self._unplaced.append((item, row, text(first_value(record, "swarm_id", "swarmId"))))
 
     def note(self, row: Row, record: dict[str, Any], body: Any, *, swarm: str = "") -> None:
-        """Convert a Claude Flow memory entry to a document, keyed by its namespace and id."""
+        """
+        Convert a key-value note saved by another tool's agents to a document to import.
+
+        It is identified by its namespace and id.
+        """
         key, namespace = (
             text(first_value(record, "key", "title", "id")),
             text(record.get("namespace")),
@@ -253,7 +257,7 @@ class Mapping:
         self._comments.append((row, text(record.get("task_id")), swarm, comment))
 
     def raw(self, row: Row, *, is_counted: bool = True) -> None:
-        """Convert a Claude Flow row of an unknown type to a document with all its columns."""
+        """Convert an imported row of an unknown type to a document with all its columns."""
         if "swarm_id" in row.columns and row.table == "sessions":
             self._sessions[row.store, text(row.columns.get("id"))] = text(row.columns["swarm_id"])
         ident = text(first_value(row.columns, "id", "key", "sessionId"))
@@ -325,7 +329,7 @@ class Mapping:
         return row.store
 
     def summary(self) -> dict[str, Any]:
-        """Count the items converted from Claude Flow by type, and the tasks by status."""
+        """Count the items to import by type, and the tasks among them by status."""
         states: dict[str, int] = {}
         for task in self.tasks.values():
             status = task.item.fields["status"]

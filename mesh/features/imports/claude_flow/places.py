@@ -38,7 +38,9 @@ DEPTH_MAX: Final = 5
 
 def stores(path: Path) -> list[Path]:
     """
-    Return the Claude Flow data files at *path*: that file, or those of the projects below it.
+    Find the data files of the agent orchestrator Claude Flow, to import them.
+
+    Return the file at *path*, or those of the projects below it.
 
     Raises:
         NotFound: The path does not exist.

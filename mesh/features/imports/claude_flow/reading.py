@@ -25,7 +25,11 @@ _ROWS_PER_UPDATE: Final = 5_000
 
 @define
 class StoreContents:
-    """The items read from Claude Flow's data files; `skipped` explains each unreadable file."""
+    """
+    The items read from the data files of Claude Flow, an agent orchestrator.
+
+    `skipped` explains each unreadable file.
+    """
 
     items: list[Item]
     counts: dict[str, Any]
@@ -35,7 +39,9 @@ class StoreContents:
 
 def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> StoreContents:
     """
-    Read every Claude Flow data file at *path*, reporting the rows read so far to *progress*.
+    Read every data file of the agent orchestrator Claude Flow at *path*, to import it.
+
+    The number of records read so far is reported to *progress*.
 
     Raises:
         UsageError: None of the files can be read.
@@ -68,7 +74,7 @@ def read_all(path: Path, progress: Callable[[int], None] = lambda _: None) -> St
 
 
 def _add_row(mapping: Mapping, row: Row) -> None:
-    """Convert a Claude Flow row with the method of *mapping* that handles its table."""
+    """Convert an imported row with the method of *mapping* that handles its table."""
     columns, table = row.columns, row.table
     if table == "swarms":
         mapping.swarm(row, columns)

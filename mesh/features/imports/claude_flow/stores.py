@@ -64,7 +64,11 @@ _TABLES: Final = frozenset(
 
 @frozen
 class Row:
-    """One unmodified row of a Claude Flow data file, with the names of its file and table."""
+    """
+    One unmodified record from a data file of Claude Flow, an agent orchestrator.
+
+    It includes the names of its file and table.
+    """
 
     store: str
     table: str
@@ -73,7 +77,10 @@ class Row:
 
 def rows(path: Path, store: str) -> Iterator[Row]:
     """
-    Return all rows of the Claude Flow data file at *path*, tagged with the file name *store*.
+    Return all records, such as tasks, in a data file of Claude Flow, an agent orchestrator.
+
+    The file at *path* is a SQLite database or JSON. Each record is tagged with the file name
+    *store*.
 
     Raises:
         UsageError: The file cannot be read; the message gives the reason.
@@ -174,9 +181,10 @@ def _of_tables(database: sqlite3.Connection, store: str) -> Iterator[Row]:
 
 def _of_document(document: Any) -> Iterator[tuple[str, dict[str, Any]]]:
     """
-    Yield the rows of a Claude Flow JSON file as (table name, columns) pairs.
+    Yield the records in a JSON file of the agent orchestrator Claude Flow as (table, fields).
 
-    The type of the file is recognized by its top-level keys.
+    The table is the record's type, such as `tasks` or `agents`, so that JSON and SQLite files can
+    be imported alike. It is inferred from the file's top-level keys.
     """
     if isinstance(document, list) and all(
         isinstance(row, dict) and "id" in row for row in document
@@ -209,10 +217,10 @@ def _is_notes(rows: Any) -> bool:
 
 def _of_lists(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
     """
-    Yield (table name, columns) for the records in a Claude Flow JSON file's collections.
+    Yield (record type, fields) for a JSON file of Claude Flow, an agent orchestrator.
 
-    A collection, such as `tasks`, is a list or an object keyed by id. All other top-level keys
-    together form one more row.
+    The records are in collections, such as `tasks`, each a list or an object keyed by id. All other
+    top-level keys together form one more record.
     """
     rest = {name: value for name, value in document.items() if name not in _LISTS}
     stealable = rest.pop("stealable", None)
@@ -247,5 +255,10 @@ def _of_state(document: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def is_only_metadata(columns: dict[str, Any]) -> bool:
-    """Whether the non-record keys of a Claude Flow JSON file are only metadata, like `version`."""
+    """
+    Whether an imported JSON file's leftover top-level keys are only metadata, like `version`.
+
+    The file is from the agent orchestrator Claude Flow. *columns* is what remains after its lists
+    of tasks, agents and other records have been read.
+    """
     return columns.keys() <= _METADATA

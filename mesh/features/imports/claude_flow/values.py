@@ -123,7 +123,8 @@ def priority(value: Any) -> int:
     """
     Convert a Claude Flow priority to the mesh's scale of 0 (highest) to 4 (lowest).
 
-    Claude Flow uses words, or numbers of which 10 is the highest. An unrecognized value gives 2.
+    The agent orchestrator Claude Flow uses words, or numbers of which 10 is the highest. An
+    unrecognized value gives 2.
     """
     word = as_choice(text(value))
     if word in _PRIORITIES:
@@ -138,5 +139,9 @@ def priority(value: Any) -> int:
 
 
 def state(value: Any) -> str:
-    """Normalize a Claude Flow status to lower case with underscores, such as `in_progress`."""
+    """
+    Normalize an imported status, such as a task's, to lower case with underscores.
+
+    For example, `In-Progress` gives `in_progress`.
+    """
     return as_choice(text(value)).replace("-", "_")

@@ -21,7 +21,11 @@ class JsonRecord:
         self.rest = {key: value for key, value in document.items() if not is_empty(value)}
 
     def text(self, *keys: str) -> str:
-        """Pop the first of *keys* that has a string or number, as text; empty if there is none."""
+        """
+        Remove and return, as text, the JSON object's first string or number under *keys*.
+
+        The result is empty if there is none.
+        """
         for key in keys:
             if type(value := self.rest.get(key)) in {str, int, float}:
                 del self.rest[key]
@@ -29,11 +33,11 @@ class JsonRecord:
         return ""
 
     def flag(self, key: str) -> bool:
-        """Pop and return the Boolean at *key*; False if it is missing or of another type."""
+        """Remove and return the JSON object's Boolean at *key*; False if there is none."""
         return isinstance(self.rest.get(key), bool) and self.rest.pop(key)
 
     def instant(self, *keys: str) -> int | None:
-        """Pop the first of *keys* that has a timestamp, as Unix ms; None if there is none."""
+        """Remove and return, as Unix ms, the JSON object's first timestamp under *keys*, if any."""
         for key in keys:
             # Go writes an unset time as the year 1.
             is_unset = str(self.rest.get(key)).startswith("0001-01-01")
@@ -44,9 +48,10 @@ class JsonRecord:
 
     def objects(self, key: str) -> list[dict[str, Any]]:
         """
-        Pop the value at *key* as a list of JSON objects; empty if it has another shape.
+        Remove the value at *key* from this JSON object, and return it as a list of objects.
 
-        The value may be a list, a single object, or a GraphQL connection with `nodes`.
+        The value may be a list, a single object, or a GraphQL connection with `nodes`. For any
+        other shape, the result is empty.
         """
         value = self.rest.get(key)
         rows = value.get("nodes", [value]) if isinstance(value, dict) else value
@@ -57,9 +62,10 @@ class JsonRecord:
 
     def names(self, key: str, *name_keys: str) -> list[str]:
         """
-        Pop the list at *key* as names; an object in it is named by one of *name_keys*.
+        Remove the list at *key* from this JSON object, and return its elements' names.
 
-        If any element has no name, the list stays unread and the result is empty.
+        An element is a string, or an object with its name under one of *name_keys*. If any has no
+        name, the list is left in place and the result is empty.
         """
         rows = self.rest.get(key)
         names = [name_of(row, *name_keys) for row in rows] if isinstance(rows, list) else [""]

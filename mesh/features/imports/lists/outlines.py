@@ -143,7 +143,12 @@ def _paragraphs(lines: list[str]) -> str:
 
 
 def _lines(text: str, parsed: ParsedList) -> Iterator[tuple[str, _Block | None, bool]]:
-    """Yield each Markdown line, its enclosing heading or bullet, and whether it starts that."""
+    """
+    Yield (line, block, is first line) for each line of a Markdown text.
+
+    The block is the heading or bullet that the line belongs to, if any. The flag is true for the
+    heading or bullet line itself, and false for the text below it.
+    """
     current: _Block | None = None
     follows_blank = False
     for number, raw, is_literal in _with_literals(text, parsed):

@@ -123,7 +123,11 @@ def status_of(text: str) -> str | None:
 
 
 def set_status(item: Item, text: str) -> None:
-    """Set *item*'s status from another tool's word; an unknown one gives pending and a label."""
+    """
+    Set an imported item's status from *text*, its status in the tool that it came from.
+
+    If *text* is not recognized, the item becomes pending and gets *text* as a label.
+    """
     if not text:
         return
     status = status_of(text)
