@@ -68,6 +68,11 @@ async def _check_full_disk_at(tmp_path: Path, pick_writes: Callable[[int], set[i
         is_changed = rekey_with_full_disk(home, tmp_path / "trace", ticket, (first, writes))
         if not is_changed and not repair_marker(Home(home).database_path).exists():
             left = {path.name for path in home.iterdir()} - names
+            if "mesh.db-shm" in left:
+                # The disk filled up while SQLite was opening the database; it keeps these files.
+                assert (home / "mesh.db-wal").stat().st_size == 0
+                assert (home / "mesh.db").read_bytes() == (b / "mesh.db").read_bytes()
+                left -= {"mesh.db-shm", "mesh.db-wal"}
             assert not [
                 name for name in left if not name.startswith(("identity.key.old-", "mesh.db.old-"))
             ]

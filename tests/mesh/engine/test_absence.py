@@ -149,7 +149,8 @@ def _interrupted_reconnect(count: int, window: int, monkeypatch: pytest.MonkeyPa
     held = [_held(world)]
     world.heal()
     for cut in range(1, CUTS + 1):
-        target = held[0] + 2 * count * cut // (CUTS + 1)
+        # Whole windows arrive at once, so the last round may have passed this fraction already.
+        target = max(held[0] + 2 * count * cut // (CUTS + 1), held[-1] + 1)
         assert world.run(REPAIR_MS, until=lambda: _held(world) >= target)  # noqa: B023
         world.partition(["ann"], ["bob"])
         world.run(1_000)
