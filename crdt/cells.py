@@ -36,12 +36,12 @@ Order = Callable[[int], tuple[bytes, int, bytes]]
 
 
 def dot(n: int, index: int) -> Dot:
-    """Pack a log entry's local number *n* and an operation's *index* in it into one integer id."""
+    """Pack a log entry's row number *n* and an operation's *index* in it into one integer id."""
     return n << DOT_INDEX_BITS | index
 
 
 def dot_entry(value: Dot) -> int:
-    """Extract the log entry's local number from a packed operation id."""
+    """Extract the log entry's row number from a packed operation id."""
     return value >> DOT_INDEX_BITS
 
 

@@ -57,7 +57,7 @@ class LogReader(Protocol):
         """
         Yield a range of old log entries, in chunks, for a new member that has only the state.
 
-        The range excludes the local number *after* and includes *until*. The index of which entries
+        The range excludes the row number *after* and includes *until*. The index of which entries
         affect which item, up to *until*, is sent too.
         """
 
@@ -65,7 +65,7 @@ class LogReader(Protocol):
         """Return the stored log entries among *ids*, in the given order."""
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Return the local numbers of the log entries that affect the tree item *node*, sorted."""
+        """Return the row numbers of the log entries that affect the tree item *node*, sorted."""
 
     def pending(self) -> list[tuple[int, bytes]]:
         """Return the buffered local writes that are not in the log yet, as (row id, data)."""

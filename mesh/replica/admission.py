@@ -164,11 +164,11 @@ class Admission:
 
     def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
         """
-        Check if evidence that a log forked reveals a conflict before the position that it proves.
+        Check whether an author's log split into two histories earlier than a peer has shown.
 
-        It does if *signed*, one of its two headers, names a predecessor other than the entry stored
-        here. That position goes into `outcome.mismatches`, so that the node compares headers with
-        the peer to find where the log first diverged.
+        The peer has sent two conflicting headers that the author signed for one position; *signed*
+        is one of them. If its predecessor is not the entry stored here, the split is earlier. That
+        position goes into `outcome.mismatches`, so that the node searches for it with the peer.
         """
         key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
         lane = self.entry_store.ledger.lane(*key)

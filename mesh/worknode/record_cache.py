@@ -154,7 +154,11 @@ class RecordCache(Generic[Record]):
         self._hot[node] = record
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
-        """Move finished tasks from memory to one disk page; *leaves* maps their ids to hashes."""
+        """
+        Move finished tasks out of memory, into one batch that is stored on disk.
+
+        *leaves* maps each task's id to the hash of its state.
+        """
         self.finished.add(self._take_rows(leaves), leaves, latest_hlc)
 
     def __contains__(self, node: object) -> bool:

@@ -226,7 +226,7 @@ class Store:
         return self._eviction_followers[-1]
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
-        """Move finished tasks from memory to disk; *leaves* maps their ids to their hashes."""
+        """Move finished tasks from memory to disk; *leaves* maps each id to its state's hash."""
         self.worknodes.evict(leaves, latest_hlc)
         for evicted in self._eviction_followers:
             evicted.update(leaves)

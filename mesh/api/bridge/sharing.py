@@ -58,7 +58,7 @@ class Divider:
             share: The mesh's share, in percent.
             total: The number of unclaimed tasks in both systems.
             current: How many of them are currently offered to the mesh.
-            now_s: The current time, by any clock.
+            now_s: A monotonic time, used to alternate a single last task between the two.
         """
         if share in {0, 100}:
             return total * share // 100

@@ -86,7 +86,7 @@ async def _select_entries(
     Select the log entries to audit for a node, agent, entry id or tree item named by the user.
 
     With no *reference*, select from the whole log. Return what kind of thing was named, its display
-    name, and the local numbers of its latest *limit* entries, oldest first.
+    name, and the row numbers of its latest *limit* entries, oldest first.
     """
     replica = context.node.replica
     if reference is None:
@@ -121,7 +121,7 @@ async def _select_entries(
 
 def _by_id(replica: Replica, reference: str) -> list[int]:
     """
-    Return the local numbers of the log entries whose id starts with the hex *reference*.
+    Return the row numbers of the log entries whose id starts with the hex *reference*.
 
     Cost: O(entries), or O(1) for a full id.
     """
@@ -133,7 +133,7 @@ def _by_id(replica: Replica, reference: str) -> list[int]:
 
 
 async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> list[int]:
-    """Return the local numbers of the latest log entries written by a node or by one agent."""
+    """Return the row numbers of the latest log entries written by a node or by one agent."""
     assert target.node is not None
     if target.what == "node":
         both = [
@@ -155,7 +155,7 @@ async def _entries_by_author(store: EntryStore, target: Target, limit: int) -> l
 
 def _newest_first(store: EntryStore, author: NodeKey, lane: int) -> Iterator[int]:
     """
-    Yield the local numbers of the entries in one author's log, newest first.
+    Yield the row numbers of the entries in one author's log, newest first.
 
     If the log has forked, the entries of all its branches are included.
     """

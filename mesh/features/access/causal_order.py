@@ -61,7 +61,7 @@ async def order(context: Context, args: OrderArgs) -> OrderResult:
 
 def _entry(replica: Replica, text: str) -> int:
     """
-    Return the local number of the log entry that the user's *text* refers to.
+    Return the row number of the log entry that the user's *text* refers to.
 
     *text* is a prefix of the entry's id, or names a tree item and means the last write to it.
     """
@@ -76,7 +76,7 @@ def _entry(replica: Replica, text: str) -> int:
     if record is None or not record.updated[1]:
         raise NotFound(
             f"the item {text!r:.80} has no writes to compare",
-            hint="list its writes with `mesh history ITEM`",
+            hint="name another item, or an entry id from `mesh history ITEM --json`",
         )
     return record.updated[1]
 

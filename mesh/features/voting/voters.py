@@ -88,8 +88,8 @@ class VotersChange(VotersView):
     The result of changing which nodes decide, by majority, who may claim a subtree's tasks.
 
     Only tasks that must never run twice need that vote. `stay` counts the open ones that the
-    previous nodes still decide. `fields` lists the fields whose writes still need approval by a
-    majority of the previous nodes.
+    previous nodes still decide. The same nodes also approve writes to fields that are configured
+    for consensus; `fields` lists those that still use the previous nodes.
     """
 
     stay: int

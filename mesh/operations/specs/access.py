@@ -96,8 +96,9 @@ _RECOVER: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Take control with the recovery code even if no other member is "
-                "connected, although one of them may already have used the code."
+                "Become the mesh's administrator with the recovery code even if no other "
+                "member is connected, although one of them may already have used the "
+                "code."
             ),
         ),
         Argument(

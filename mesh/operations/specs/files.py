@@ -260,7 +260,10 @@ FAMILY: Final = Family(
                     "node",
                     required=True,
                     place="ITEM",
-                    help="Apply the file retention period to this item and the items below it.",
+                    help=(
+                        "The project or task whose attached files, and those of the tasks below "
+                        "it, are kept for this long."
+                    ),
                 ),
                 Argument(
                     "period",

@@ -288,7 +288,10 @@ _STEPS: Final = (
     _write(
         "lander_advance",
         "role:advance",
-        ("Publish a new tip of a git branch that this node merges finished tasks into."),
+        (
+            "Announce to the other nodes the commit that a shared git branch points "
+            "to after this node has merged a task into it."
+        ),
         _NOT_LANDER,
         *_ROLE,
         _text(

@@ -9,6 +9,9 @@ from mesh.operations.specs import tasks
 
 _READY: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
+_UNUSED_LIMIT: Final = next(spec for spec in _READY.arguments if spec.name == "limit")._replace(
+    help="Ignored: each call claims at most one task."
+)
 _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
 )
@@ -22,7 +25,7 @@ FAMILY: Final = Family(
             "worker_claim",
             "mesh.features.tasks.worker_queue:claim",
             (
-                *_READY.arguments,
+                *(_UNUSED_LIMIT if spec.name == "limit" else spec for spec in _READY.arguments),
                 Argument(
                     "seconds",
                     "number",

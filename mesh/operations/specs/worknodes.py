@@ -58,7 +58,9 @@ _FIELDS: Final = (
         value="TEXT",
         help="The description, in Markdown.",
     ),
-    Argument("type", option="-t/--type", help="The item's category, such as bug, feature or epic."),
+    Argument(
+        "type", option="-t/--type", help="A free-form category, such as bug, feature or epic."
+    ),
     Argument("label", "texts", default=(), option="-l/--label/--add-label", help="Add a label."),
     Argument(
         "assignee",
@@ -91,7 +93,10 @@ _CREATE: Final = Operation(
         Argument(
             "kind",
             default="task",
-            help="The type of item, such as task or project; see `mesh kind list`.",
+            help=(
+                "What to create, such as a task or a project, which decides the fields "
+                "that it has; see `mesh kind list`."
+            ),
         ),
         Argument(
             "under", option=_UNDER_OPTIONS, value="ITEM", help="The parent item. Default: the root."

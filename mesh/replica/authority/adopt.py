@@ -48,11 +48,11 @@ def adoptable_entries(
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """
-    Return a grant that lets this node make the rejected writes of *author* valid again.
+    Return a grant that lets this node restore writes lost when *author* was revoked, or None.
 
-    It must be fewer delegations from the mesh's founder than one of the author's grants, and either
-    be an ancestor of that grant or allow revocation on all of its subtrees. None if there is no
-    such grant.
+    The grant must rank above one of the author's, meaning fewer delegations from the mesh's
+    founder. It must also be one from which the author's was delegated, or allow revocation on every
+    item that the author's covers.
     """
     granted = [passes for _, passes in writer.entry_store.ledger.grants_to(author)]
     candidates = (

@@ -163,7 +163,7 @@ def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int)
 
 
 def _load_proofs(entry_store: EntryStore) -> bool:
-    """Load the stored proofs of forked logs into the ledger. Return whether there are any."""
+    """Load the stored proofs that a node signed conflicting entries; return if there are any."""
     found = entry_store.reader.proofs()
     for data in found:
         entry_store.ledger.add_proof(*read_proof(data), was_held=True)
@@ -177,7 +177,7 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         return decode_signed_header(first), decode_signed_header(second)
     except (CodecError, FormError) as error:
         raise StorageError(
-            f"the stored evidence of a forked log cannot be read: {error}",
+            f"cannot read the stored proof that a node signed two conflicting log entries: {error}",
             hint="the log is damaged; run `mesh doctor`",
         ) from error
 

@@ -170,9 +170,9 @@ def claim(tx: Transaction, args: dict[str, Any]) -> Any:
     wait = obstacle(tx, row)
     if wait is not None and wait.is_marked and (names := assigned_to_others(tx, row)):
         raise Conflict(
-            f"cannot claim the task, which is assigned to others: {row['id'][:8]} {wait.why}, "
+            f"someone else has started this task: {row['id'][:8]} {wait.why}, "
             f"by {', '.join(names)}",
-            hint="to let another agent take it: release()",
+            hint="take another task, or call release() on this one if its assignee has stopped",
         )
     if wait is not None and not wait.may_claim:
         raise Precondition(
