@@ -184,7 +184,8 @@ def _accepted(
         connection.call("backlog", task_filter)
         if needs_git:
             raise Precondition(
-                "the running node is older than this command, and does not support git worktrees",
+                "the running node is older than this command, and too old for its --worktree or "
+                "--land",
                 hint="restart it: mesh down, then mesh up",
             ) from error
     return task_filter

@@ -72,7 +72,7 @@ def _open_tasks(machine: Machine) -> list[str]:
 
 
 def _watch(machine: Machine, victim: Machine, todo: list[str]) -> float:
-    """Print progress until the tasks are done, killing *victim* midway; return when it died."""
+    """Print progress until the tasks are done; kill *victim* midway, and return that time."""
     killed_s, deadline_s = 0.0, time.monotonic() + STEP_TIMEOUT_S + len(todo)
     for remaining in _backlogs(machine, deadline_s):
         done = len(todo) - sum(remaining.values())

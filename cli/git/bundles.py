@@ -82,7 +82,8 @@ class BundleRemote:
             raise Conflict(
                 f"{role['holder'] or 'no machine'} is in charge of merging into {self.branch}, "
                 "not this node",
-                hint="run `mesh land` on that machine; if it is gone, add --take-over here",
+                hint="run `mesh land --via mesh` on the machine in charge; if there is none or it "
+                "is gone, run it here with --take-over",
             )
         if segments[-1]["commit"] != onto:
             return False
@@ -123,7 +124,7 @@ class BundleRemote:
 
     def _fetch_chain(self, client: Client, segments: Sequence[Segment], reference: str) -> None:
         """
-        Import the git bundles *segments* in order, from the first whose tip this clone lacks.
+        Import the git bundles *segments* in order, after the last whose tip this clone has.
 
         The ref *reference* is advanced to the tip of each.
         """

@@ -42,7 +42,7 @@ _ORIGINALS: Final = "mesh-originals"
 
 
 def copy_in(worktree: Worktree) -> None:
-    """Copy uncommitted coding agent settings from the user's checkout into a task's worktree."""
+    """Copy the user's uncommitted agent settings and `mesh.copy` files into a task's worktree."""
     top, directory = worktree.repository.top, worktree.git_directory()
     assert directory is not None
     names = [
@@ -72,7 +72,7 @@ def copy_in(worktree: Worktree) -> None:
 
 def environment(worktree: Worktree) -> dict[str, str]:
     """
-    Return environment variables that gitignore the coding agent settings files in *worktree*.
+    Return environment variables that make git ignore the files that `copy_in` added.
 
     Those files are copies from the user's checkout and may contain secrets, so they must not be
     committed. The variables also apply to the agent's own git commands.
@@ -89,7 +89,7 @@ def environment(worktree: Worktree) -> dict[str, str]:
 
 def remove_copies(worktree: Worktree) -> list[Path]:
     """
-    Remove the coding agent settings that `copy_in` copied into *worktree*.
+    Remove the local files that `copy_in` copied into *worktree*.
 
     Copies that were edited are moved next to the worktree, and their new paths are returned.
     """

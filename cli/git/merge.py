@@ -36,7 +36,7 @@ class Unchanged:
 
 @frozen
 class Rejected:
-    """The result of a merge that conflicted or failed its check, so the task needs rework."""
+    """The result of a merge that needs rework, for example after a conflict or a failed check."""
 
     reason: str
     check: ShellResult | None = None
@@ -119,8 +119,8 @@ class Merger:
         """
         Raise Precondition if a command that *failed* after a merge also fails without it.
 
-        The check is rerun on *tip*, the target branch's head before the merge. The same failure
-        there is caused by this machine, such as a missing program, and not by the task's commit.
+        This is only for a missing program or a failed set-up. The check is rerun on *tip*, the
+        target branch's head before the merge; the same failure there is not the task's fault.
         """
         self._reset(tip)
         baseline = self._run_check()

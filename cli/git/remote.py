@@ -53,7 +53,7 @@ class Remote(Protocol):
         """
 
     def push(self, client: Client, commit: str, *, onto: str) -> bool:
-        """Advance the target branch from *onto* to *commit*; False if it is no longer at *onto*."""
+        """Advance the target branch from *onto* to its descendant *commit*; False if it moved."""
 
     def clean_up(self, task: str, tip: str) -> None:
         """

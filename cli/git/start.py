@@ -110,7 +110,7 @@ def _earlier_work(
     starting_point: StartingPoint,
     named: str | None,
 ) -> str | None:
-    """Return the newest commit from earlier attempts at the task that this clone can obtain."""
+    """Return the most advanced commit of the task's earlier attempts that this clone can get."""
     repository, task = branch.repository, assignment.task["id"]
     candidates = [branch.tip()]
     if named is not None:

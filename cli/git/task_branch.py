@@ -126,7 +126,7 @@ class TaskBranch:
         """
         Commit all work in the worktree to the task's branch, and return the branch's new tip.
 
-        Work on a detached HEAD or another branch is merged in.
+        Work on a detached HEAD or another branch is merged in; if it conflicts, see `stranded`.
         """
         tip = self.tip()
         if not self.worktree.is_usable() and tip is not None:

@@ -106,9 +106,9 @@ def check_node(status: dict[str, Any]) -> Iterator[Finding]:
 
 def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
     """
-    Yield `mesh doctor` results on replicated writes that this node has not applied yet.
+    Yield `mesh doctor` results on log entries that are missing or cannot be applied yet.
 
-    They are still to be downloaded, or have a timestamp in the future.
+    A new node gets the log after the current state, and entries with a future timestamp must wait.
     """
     if (source := status.get("lent_by")) and status["running"]:
         known = (peer for peer in status["peers"] or () if peer["node_id"] == source)

@@ -12,8 +12,8 @@ def voters_list(data: dict[str, Any]) -> str:
     """
     Render the mesh's voting nodes, and whether a majority of them is reachable.
 
-    A majority must approve writes to strongly consistent fields, and claims of tasks that must not
-    run twice.
+    A majority must approve writes to fields at the `consensus` level, and claims of tasks that must
+    not run twice.
     """
     if not data["voters"]:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])

@@ -122,7 +122,7 @@ def _readable(name: str, value: Any) -> Any:
     """
     Format a field's value for display: a duration as `1h 30m`, a time in the local zone.
 
-    An object becomes a list of `key: value`.
+    An object becomes one line of `key: value` pairs.
     """
     if name in DURATION_FIELDS and isinstance(value, int):
         return span(value)

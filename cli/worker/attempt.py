@@ -63,7 +63,7 @@ class Tick:
 
 @frozen
 class Exited:
-    """Event: the task's command has exited; *report* is the outcome derived from its output."""
+    """Event: the task's command has exited; *report* follows from its exit code and output."""
 
     report: Report
     by_signal: bool = False

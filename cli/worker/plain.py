@@ -82,7 +82,7 @@ def brief_of(assignment: Assignment) -> Mapping[str, Any]:
     """
     Fetch a task's history, parents and dependencies from the local node.
 
-    The result is empty if that server still runs release 0.1.0, which lacks the `brief` operation.
+    The result is empty if that node still runs release 0.1.0, which lacks the `brief` operation.
     """
     try:
         brief: Mapping[str, Any] = assignment.client.call("brief", {"node": assignment.task["id"]})

@@ -227,5 +227,5 @@ class Workspace(Protocol):
         Do background work, such as merging finished tasks; return whether more is expected.
 
         If so, `mesh work --until-empty` keeps waiting. Called after each attempt and every few
-        seconds while the worker is idle, by one thread at a time.
+        seconds while any of the worker's threads is idle, by one thread at a time.
         """
