@@ -31,7 +31,11 @@ PAUSE_S_MAX: Final = 60.0
 
 @define(eq=False)
 class SnapshotScheduler:
-    """Decides when to save a snapshot of the node's state, which shortens log replay at startup."""
+    """
+    Decides when to save a snapshot of the node's state, which shortens log replay at startup.
+
+    A clean shutdown also saves a snapshot.
+    """
 
     node: Node
     _not_before_s: float = 0.0

@@ -135,7 +135,7 @@ def truncate_log(path: Path) -> None:
 
 
 async def terminate(node: Node, spec: ProcessSpec, process: Process) -> None:
-    """Stop an OS process with SIGTERM, then SIGKILL; also its children if this node started it."""
+    """Stop an OS process (SIGTERM, then SIGKILL), and its descendants if this node started it."""
     if spec.is_ours:
         tree = ProcessTree(marker_of(node, spec.name), process)
         await trio.to_thread.run_sync(tree.terminate, GRACE_S)

@@ -151,7 +151,7 @@ class ProcessSupervisor:
         return self.processes
 
     async def stop(self, supervised: SupervisedProcess) -> None:
-        """Stop an OS process without restarting it, and wait until it and its children exit."""
+        """Stop an OS process without restarting it, and wait until it and its descendants exit."""
         supervised.state.is_wanted = False
         supervised.scope.cancel()
         await supervised.finished.wait()
@@ -269,7 +269,7 @@ class ProcessSupervisor:
         return None
 
     async def _end(self, supervised: SupervisedProcess) -> int | None:
-        """Stop an OS process and its children; return its exit code if we are its parent."""
+        """Stop an OS process and its descendants; return its exit code if we are its parent."""
         state, code = supervised.state, None
         if state.process is not None:
             await launch.terminate(self.node, supervised.spec, state.process)

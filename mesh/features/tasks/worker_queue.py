@@ -52,8 +52,8 @@ class WorkerClaim(TypedDict):
     """
     The response to a worker's request for work: the task claimed for it, if any.
 
-    Without a task, `empty` is true if no work remains, and false if the wait timed out or was
-    ended.
+    Without a task, `empty` is true if the worker asked to stop when no work remains (`until_empty`)
+    and none does. It is false if the wait timed out or was ended.
     """
 
     task: WorkView | None

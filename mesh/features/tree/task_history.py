@@ -55,7 +55,7 @@ def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
 
 
 async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
-    """Return a task's attempts, its agents' questions, and the open alerts about it."""
+    """Return a task's attempts, its agents' questions, and its open requests for help."""
     alerts = await open_escalations(context, task_id)
     replica, questions = context.node.replica, questions_of(context, task_id)
     return {

@@ -69,15 +69,15 @@ async def submit(
         raise UsageError(
             "--if needs an update of exactly one field with the consistency level `consensus` "
             "(decided by majority vote)",
-            hint="`mesh levels list` shows the consistency level of each field",
+            hint="`mesh levels list` shows the fields that have a consistency level set",
         )
     if len(decided) > 1:
         names = ", ".join(
             item.write.name for item in decided if isinstance(item.write, SetRegister)
         )
         raise UsageError(
-            f"the fields {names} cannot be changed together: a majority of nodes must approve "
-            "each one's new value, in a separate vote",
+            f"the fields {names} cannot be changed together: a majority of the voting nodes must "
+            "approve each one's new value, in a separate vote",
             hint="change one field at a time",
         )
     # A caller that disconnects must not keep a decision from being published; this is brief.
@@ -128,10 +128,10 @@ async def _decide(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
     """
-    Ask a majority of nodes to approve a field's new value; return the writes that record it.
+    Ask the voting nodes to approve a field's new value; return the writes that record it.
 
     Raise `Conflict` if another node's different value won. If the field's consistency level is
-    `auto`, fall back to an ordinary write if no majority responds.
+    `auto`, fall back to an ordinary write if no majority responds, unless *expect* has conditions.
     """
     store, is_auto = context.node.replica.store, level.name == "auto"
     try:
@@ -175,7 +175,7 @@ async def _request_decision(
     if len(value) > VALUE_BYTES_MAX:
         raise UsageError(
             f"the value of {write.name} has {len(value)} bytes, and the limit is "
-            f"{VALUE_BYTES_MAX} for a field whose changes a majority of nodes must approve",
+            f"{VALUE_BYTES_MAX} for a field whose changes the voting nodes must approve",
             hint="keep a long text in another field",
         )
     # Do not yield here: the condition must be checked against the state of that decision.
@@ -190,8 +190,8 @@ async def _request_decision(
     if verify_decision(level.groups[-1], write.node, outcome.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
-            "the update may not have happened: a majority of nodes must approve each change to "
-            "this field, and the response lacks their signatures",
+            "the update may not have happened: a majority of the voting nodes must approve each "
+            "change to this field, and the response lacks their signatures",
             hint="repeat the update",
         )
     return outcome

@@ -76,7 +76,7 @@ class EffectiveLevel(LevelView):
     """
     How nodes coordinate writes to a field: the configured level, the one used now, and why.
 
-    They differ for the level `auto`, which asks a majority of nodes to approve each write only
+    They differ for the level `auto`, which asks the voting nodes to approve each write only
     while writes often conflict.
     """
 
@@ -89,7 +89,7 @@ class Levels(TypedDict, total=False):
     The part of `mesh show` output that lists an item's fields with a configured consistency.
 
     The levels are `local` (replicated after a delay), `eventual` (replicated at once), `consensus`
-    (approved by a majority of nodes first) and `auto` (one of the last two).
+    (approved by a majority of the voting nodes first) and `auto` (one of the last two).
     """
 
     levels: dict[str, EffectiveLevel]
@@ -180,7 +180,7 @@ def _check_level_applies(name: str, field: Field, level: str) -> None:
     if field.name in _COMMAND_FIELDS and kind in {"", *CLAIMABLE, *_COMMAND_KINDS}:
         raise UsageError(
             f"the field {name} is written by dedicated commands, so its changes cannot be decided "
-            "by vote (approved by a majority of nodes)",
+            "by vote (approved by a majority of the voting nodes)",
             hint="to decide by vote who claims a task, create it with: mesh create --exclusive",
         )
 

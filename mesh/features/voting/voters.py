@@ -285,7 +285,7 @@ def should_use_voters(
     context: Context, keys: Collection[NodeKey], conflicts: int, total: int
 ) -> bool:
     """
-    Whether, in `auto` mode, claims on a new task should need approval by a majority of nodes.
+    Whether, in `auto` mode, claims on a new task should need approval by the voting nodes.
 
     They should if many (*conflicts*) of the *total* recent tasks were started twice, and a majority
     of the approving nodes *keys* is reachable.
