@@ -255,7 +255,8 @@ class Triggers:
         """
         Yield a reason to fire an inactivity trigger, if its subtree's open tasks are idle.
 
-        That is when no task there has changed for the trigger's `span_s`.
+        That is when no task there has changed for the trigger's `span_s`. It fires once per such
+        idle period.
         """
         span_ms = 1_000 * max(1, trigger.span_s)
         last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)

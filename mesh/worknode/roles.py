@@ -85,7 +85,7 @@ BUILT_IN_ROLES: Final[Mapping[str, Role]] = {
 
 
 def roles_of(store: Store) -> dict[str, Role]:
-    """Return all permission roles by name: the built-in ones and this mesh's custom ones."""
+    """Return the built-in permission roles by name, with this mesh's changes and additions."""
     roles = dict(BUILT_IN_ROLES)
     record = store.worknodes.get(store.root)
     for (ns, name, type_code), cell in sorted((record.cells if record else {}).items()):

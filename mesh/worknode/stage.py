@@ -45,5 +45,5 @@ _BY_REASON: Final = {
 
 
 def stage_by_obstacle(obstacle: Obstacle | None) -> Stage:
-    """Return the lifecycle stage of an unclaimed, unfinished task, given what blocks it."""
+    """Return the lifecycle stage of an open task that has no claim and no submitted result."""
     return Stage.READY if obstacle is None else _BY_REASON.get(obstacle.reason, Stage.WAITING)

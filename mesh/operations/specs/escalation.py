@@ -44,8 +44,8 @@ FAMILY: Final = Family(
                     required=True,
                     place="WHOM",
                     help=(
-                        "The agents, machines or people to notify, in order. The last must be a "
-                        "person: @anna."
+                        "The agents, machines or people to notify, in order, named as for `mesh "
+                        "tell`. The last must be a person: @anna."
                     ),
                 ),
                 Argument(
@@ -61,8 +61,8 @@ FAMILY: Final = Family(
                     "on",
                     value="ITEM",
                     help=(
-                        "The subtree whose voting nodes (which approve claims of run-once tasks) "
-                        "or consistency levels to set or list. Default: the whole tree."
+                        "The subtree whose stuck work these contacts are notified about. Default: "
+                        "the whole tree."
                     ),
                 ),
             ),

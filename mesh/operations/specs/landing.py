@@ -325,8 +325,8 @@ _STEPS: Final = (
         "lander_audit",
         "role:audit",
         (
-            "List the tasks that other nodes merged into a git branch before this one "
-            "took over merging, to check that none was lost."
+            "List the tasks merged into a git branch by nodes that have been replaced as "
+            "its merging node, to check that none was lost."
         ),
         "a list of `id, short, title, commit`",
         *_ROLE,

@@ -63,8 +63,8 @@ FAMILY: Final = Family(
                     default=(),
                     value="FIELD",
                     help=(
-                        "A field to remove from custom events in the filtered event stream (`mesh "
-                        "watch --outside`). Repeatable."
+                        "A field to remove from each event's data in the filtered event stream "
+                        "(`mesh watch --outside`). Repeatable."
                     ),
                 ),
                 Argument(
@@ -84,7 +84,8 @@ FAMILY: Final = Family(
                 "stream of `mesh watch --outside`."
             ),
             text="The filter applies to `mesh watch --outside`. Without --pass, only "
-            "task.completed and task.failed are let out, as for a swarm that has no membrane.",
+            "task.completed, task.failed and agent.disconnected are let out, as for a swarm that "
+            "has no membrane.",
             answer=_SHOWN,
             needs="PLAN",
             errors=(_MISSING, _DENIED),

@@ -88,7 +88,7 @@ FAMILY: Final = Family(
             effect="read",
             help=(
                 "Show the plans (rules for which files tasks may change) of an item and "
-                "its ancestors."
+                "its ancestors, nearest first."
             ),
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),

@@ -97,14 +97,14 @@ FAMILY: Final = Family(
                     is_multiple=True,
                     help=(
                         "The run-once task that no one can claim, because the node that has it, "
-                        "or most of those that must approve a claim, are gone."
+                        "or most of those that must approve a claim, are permanently gone."
                     ),
                 ),
             ),
             effect="write",
             help=(
                 "Make a run-once task claimable again after the node that claimed it, or "
-                "most nodes that approve claims, are gone."
+                "most nodes that approve claims, are permanently gone."
             ),
             text=(
                 "The task may then run twice. An absent node's claim is released. If the voters "

@@ -38,7 +38,7 @@ FAMILY: Final = Family(
                     "until_empty",
                     "flag",
                     default=False,
-                    help="Stop waiting when no unfinished tasks are left.",
+                    help="Stop waiting when no matching task is ready, claimed or deferred.",
                 ),
                 Argument("skip", "texts", default=(), help="The ids of tasks to skip."),
             ),

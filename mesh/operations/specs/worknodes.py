@@ -476,7 +476,7 @@ _WATCH: Final = Operation(
             default=False,
             help=(
                 "Show fewer events: apply the per-subtree event filters that were set "
-                "with `mesh membrane set`."
+                "with `mesh membrane set`, and the default filter of each task group (swarm)."
             ),
         ),
         Argument(
