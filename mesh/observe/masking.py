@@ -111,7 +111,7 @@ class MaskedStream:
         """
         Add a chunk, and return the text that is ready, with secrets hidden.
 
-        An incomplete last line or private key is kept back until the rest arrives.
+        An incomplete last line or private key is kept back, up to the buffer's size limit.
         """
         text = self._buffer + chunk
         cut = max(text.rfind("\n"), text.rfind("\r")) + 1

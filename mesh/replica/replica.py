@@ -422,7 +422,7 @@ class Replica:
         self.recovery.unsaved.append(PutMeta(META_BLOCKED, reason.encode()))
 
     def _recover(self) -> list[Effect]:
-        """Advance a backup-restored node's download of its own log; allow writes once complete."""
+        """Allow writes again once a restored or repaired node has downloaded its own log."""
         recovery = self.recovery
         if not (recovery.is_active or recovery.unsaved or self.startup_rows.unsaved):
             return []

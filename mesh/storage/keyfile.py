@@ -183,7 +183,7 @@ def _encode(seed: bytes) -> bytes:
 
 def _decode(path: Path, data: bytes) -> bytes:
     # Never include the file's bytes in a message: they may still be a key.
-    hint = "restore the key file from an unused backup, or create a new node with `mesh init`"
+    hint = "restore the key file from a copy that never ran, or create a new node with `mesh init`"
     if not data.startswith(MAGIC):
         raise KeyFileRefused(f"{path} is not a key file", hint=hint)
     version, kdf = data[len(MAGIC) : len(MAGIC) + 2].ljust(2, b"\0")

@@ -31,7 +31,8 @@ def copy_delay_s(
     """
     Return how many seconds this node waits before replicating a file; None if not needed.
 
-    Members are ranked by rendezvous hashing, and each waits for those ranked before it.
+    Members are ranked by rendezvous hashing. As many as there are copies missing start at once;
+    the others wait longer with each rank.
 
     Args:
         own: This node, which has no copy.

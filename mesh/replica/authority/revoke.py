@@ -173,7 +173,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
 
     This is *grant* itself if possible. An invitation is a grant to a temporary key, with which the
     joining node signs its own membership grant. If this node cannot revoke the invitation, the
-    result is the membership grants derived from it.
+    result is those of *member*'s grants issued under it that this node can revoke.
     """
     if may_revoke(writer, grant, now):
         return [grant]

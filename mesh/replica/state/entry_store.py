@@ -219,7 +219,7 @@ class EntryStore:
         Decide whether newly stored log entry *n* is valid, and if so apply it to the tree.
 
         It is delayed if its timestamp is too far ahead of the local clock. The parents of the items
-        that it creates are recorded even if it is invalid.
+        that it creates are recorded even if it is invalid, provided that every replica stores it.
         """
         header = entry.header
         if self.ledger.requires(header, entry.id):

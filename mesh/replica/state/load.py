@@ -151,7 +151,7 @@ def _involves_fork(change: Change) -> bool:
 
 
 def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int) -> list[int]:
-    """Return log entries up to number *until* whose validity later grants may have changed."""
+    """Return entries up to *until* whose validity later grants or members may have changed."""
     table = entry_store.table
     leaves = {leaf for change in changes for leaf in change.leaves}
     found = {n for leaf in leaves for n in table.citing(leaf) if n <= until}

@@ -13,7 +13,7 @@ from typing import Final
 from capability.verdict import Reason
 
 _EXPLANATIONS: Final[Mapping[str, str]] = {
-    Reason.NOT_HELD: "this node has not received the grant",
+    Reason.NOT_HELD: "this node has not received the log entry",
     Reason.NO_SUCH_GRANT: "the cited grant is not known on this node",
     Reason.LINK_MISSING: "a grant in the delegation chain is missing",
     Reason.NOT_A_ROOT: "no grant is cited, and the author is not a root key of the mesh",
@@ -43,7 +43,9 @@ _EXPLANATIONS: Final[Mapping[str, str]] = {
     Reason.CAVEAT_ISSUE_BEFORE: "the ticket or grant was used after its deadline",
     Reason.CAVEAT_UNKNOWN: "the grant has a restriction that this version does not know",
     # The reasons of `mesh.replica.state.authorize`.
-    "the Worknode's birth key does not name the author": "the item belongs to another node",
+    "the Worknode's birth key does not name the author": (
+        "this write is allowed only on items that its author owns"
+    ),
     "a key that is not the author's own needs WRITE on the parent": (
         "creating an item with a shared key requires permission to write to its parent"
     ),

@@ -202,7 +202,7 @@ def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
 
 def settle(entry_store: EntryStore, basis: Basis) -> None:
     """
-    Rebuild the items written by log entries whose validity has changed since the snapshot.
+    Rebuild the items written by log entries whose status has changed since the snapshot.
 
     Apply the entries after the snapshot first, because a rebuild reads the whole log.
     """
@@ -225,7 +225,7 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
 
 
 def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:
-    """Return the numbers of the log entries whose validity may have changed since the snapshot."""
+    """Return the numbers of the log entries whose status (`Basis`) may have changed."""
     table, count = entry_store.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))
