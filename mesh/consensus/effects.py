@@ -133,7 +133,7 @@ class SendMessage:
 
 @frozen
 class Committed:
-    """A notice that a Raft log entry is committed. Each is reported once, in order."""
+    """A notice that a Raft entry is committed; one per entry after the snapshot, in order."""
 
     entry: Entry
 

@@ -140,10 +140,10 @@ class Holdings:
 
     def apply(self, index: int, claim: Claim) -> ExclusiveClaim | None:
         """
-        Apply an agent's request to take or give up a task, found at Raft log position *index*.
+        Apply an agent's request for a task, or its withdrawal, at Raft log position *index*.
 
-        Returns the record of the agent that now has the task. Returns None if the request was a
-        withdrawal or outdated, or if too many tasks are claimed.
+        Returns the record of the agent that now has the task. Returns None for a withdrawal that is
+        not outdated, for an outdated request by that same agent, or if too many tasks are claimed.
         """
         for ended in claim.ended:
             if ended.lot in self.held and self.held[ended.lot].index == ended.index:

@@ -39,7 +39,7 @@ class ChangeRequest:
     A request to the Raft group to set the field *name* of the tree item *node* to *value*.
 
     It is a compare-and-set, which succeeds only if the field was last written at Raft log position
-    *after* (0 for never). *is_retry* marks a repeat of an unanswered request.
+    *after* (0 for never). *value* is encoded. *is_retry* marks a repeat of an unanswered request.
     """
 
     number: int

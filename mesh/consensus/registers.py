@@ -69,10 +69,10 @@ class Change:
     """
     A Raft command: a compare-and-set of a tree item's field, requested by the node *author*.
 
-    Raft keeps only recent values; all are also copied to every node's database. For a field that
-    Raft has forgotten, `is_last` replaces the comparison: the leader's database shows that the
-    author saw the latest value. `ended` lists values that are already copied, so Raft can drop
-    them.
+    Raft keeps only recent values; all are also copied to every node's database. For a field of
+    which Raft has no record, not even the index of its last write, `is_last` replaces the
+    comparison: the leader's database shows that the author saw the latest value. `ended` lists
+    values that are already copied, so Raft can drop them.
     """
 
     author: NodeKey

@@ -90,7 +90,7 @@ class Router:
     """
     Routes requests to a Raft group, and its responses, between nodes that are not connected.
 
-    In a large network the Raft leader cannot stay connected to every requester. A node therefore
+    In a large mesh the Raft leader cannot stay connected to every requester. A node therefore
     asks through any connected member of the group, which forwards the message exactly one hop.
     """
 

@@ -103,7 +103,7 @@ class Engine:
         Build a node's replica and protocol state machines from its database.
 
         Raises:
-            StorageError: The database belongs to no network yet, or its log is damaged.
+            StorageError: The database belongs to no mesh yet, or its log is damaged.
         """
         replica = Replica.load(reader, signer=signer, now=now, verifier=verifier)
         membership = Membership(signer.public, reader.peers(), rng)

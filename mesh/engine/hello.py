@@ -228,7 +228,7 @@ def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
 
 
 def join_signer(reader: LogReader) -> SeedSigner | None:
-    """Return the key from the invitation this node joined with; None if it created the network."""
+    """Return the key from the invitation this node joined with; None if it created the mesh."""
     seed = reader.meta("join_seed")
     return None if seed is None else SeedSigner(seed)
 
@@ -329,7 +329,7 @@ def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evi
     Cost: 55 µs per grant.
 
     Raises:
-        Refused: The chain does not lead from this network's root key to *peer*.
+        Refused: The chain does not lead from this mesh's first log entry to *peer*.
     """
     verifier = replica.admission.verifier
     try:

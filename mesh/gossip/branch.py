@@ -52,7 +52,7 @@ class BranchFetch:
         self._next = self.tip
 
     def next_request(self, request: int) -> tuple[int, ...]:
-        """Choose the log positions whose entry headers to ask the peer for next, newest first."""
+        """Return the next log positions whose headers to request, ascending within the batch."""
         top = self.seq - self.depth
         self.requested = tuple(range(max(top - HEADERS_MAX + 1, 1), top + 1))
         self.request = request

@@ -240,8 +240,8 @@ class Views:
         """
         Whether a peer connection is worth keeping in a large mesh, given the peer's location.
 
-        It is if the peer is in this node's region, or if this is one of the few connections
-        designated to join the two regions.
+        It is if the peer is in this node's region, if the connection is designated to join the two
+        regions, or if this node should have such a connection and has no other to that region.
         """
         if info.region == self.region:
             return True

@@ -114,7 +114,7 @@ def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader
     Yield the log entries whose signatures must be checked, as no later entry hashes them.
 
     These are the last entry of each author's log. Where an author signed conflicting entries, they
-    include the last of each resulting branch, and the headers stored as evidence of the conflict.
+    include every entry on the other branches, and the headers stored as evidence of the conflict.
     """
     for key in entry_store.ledger.lanes():
         if lane := entry_store.ledger.lane(*key):

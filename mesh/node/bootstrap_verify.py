@@ -49,7 +49,7 @@ async def verify_bootstrap(
     """
     Verify the data that this node downloaded from a peer when it joined, if not yet done.
 
-    If the data is invalid, the node's state is rebuilt without the invalid part.
+    A wrong snapshot is rebuilt from the log. If the log is invalid, all of the download is dropped.
     """
     received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     if not received_count:

@@ -90,7 +90,7 @@ class Inbox:
 
     @property
     def is_full(self) -> bool:
-        """Whether the input queue is at its limit of items or bytes, so producers must wait."""
+        """Whether producers must wait for room. One message may exceed the queue's byte limit."""
         return self._count >= self.items_max or self._bytes >= self.bytes_max
 
     async def put(self, item: Input) -> None:

@@ -343,7 +343,7 @@ async def open_node(
     """
     Run a mesh node from its data directory for the duration of an `async with` block.
 
-    However the block ends, buffered writes are appended to the log and peers are notified.
+    However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
 
     Args:
         home: A data directory from `init_mesh` or `prepare_join`; locked while the node runs.
