@@ -138,7 +138,7 @@ class Adoptions:
 
     def span(self, author: NodeKey) -> tuple[int, int]:
         """
-        Return the positions in *author*'s log that enclose all entries vouched for by others.
+        Return the positions in *author*'s log that enclose all adoptions, valid or not.
 
         Members vouch for (adopt) entries to keep them valid although their author's grant was
         revoked. The first position is exclusive and the second is inclusive.

@@ -343,7 +343,8 @@ class Pin:
     """
     A member's signed list of the latest entries that it has seen in other authors' logs.
 
-    If one of those authors signs two conflicting histories, the listed one is the valid one.
+    If one of those authors signs two conflicting histories, the list can select the valid one,
+    provided that the member has authority over that author.
     """
 
     rows: tuple[PinRow, ...]

@@ -84,8 +84,8 @@ def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
     """
     Return the key under which a Raft group stores a strongly consistent field of a tree item.
 
-    *lot* is a random id stored on the item with the list of the group's nodes. It is hashed in, so
-    that signatures made for another group or item cannot be reused.
+    *lot* is the group's random id. It is hashed with the item and the field, so that signatures
+    made for another group, item or field cannot be reused.
     """
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 

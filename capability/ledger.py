@@ -386,7 +386,7 @@ class Ledger:
         """
         Recheck which entries are authorized after one author's log grew; return what changed.
 
-        *key* identifies that log by author and type.
+        *key* identifies that log by author and type. Nothing else updates the cached results.
         """
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
@@ -447,7 +447,7 @@ class Ledger:
         return [key for key in named if any_binds((act,), self.links, key[0])]
 
     def _resolution_changed(self, key: LaneKey) -> bool:
-        """Whether a log's conflicting histories diverge elsewhere, or another wins, than before."""
+        """Whether a fork's position, its winning history or the pins behind that have changed."""
         lane = self._lanes[key]
         fork_seq = self._validator.fork(key, lane)
         inputs: tuple[object, ...] = (None,)

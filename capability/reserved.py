@@ -172,7 +172,7 @@ class Rotate:
     """
     A record that replaces the network's root keys, signed by a key that was kept offline.
 
-    That key's hash was published in the network's founding entry or in the previous rotation.
+    That is the recovery key, whose hash was published in the network's founding entry.
     """
 
     roots: tuple[NodeKey, ...]

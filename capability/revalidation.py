@@ -30,8 +30,8 @@ class Revalidation:
     """
     One pass that rechecks which log entries are authorized after permissions changed.
 
-    The cause is a revocation, or a change in which of an author's conflicting log histories is
-    valid. `Ledger` creates one per change and runs it once.
+    The cause is a revocation, a key rotation, or a change in which of an author's conflicting log
+    histories is valid. `Ledger` creates one per change and runs it once.
     """
 
     validator: Validator

@@ -81,7 +81,7 @@ class Rotation:
         """
         Choose the valid history among conflicting ones signed by a root key that was replaced.
 
-        The record that replaced the key names the last valid entry in the key's log of writes. The
+        The record that replaced the key names the last valid entry in each of the key's logs. The
         history that leads to that entry wins.
         """
         tip = self.tip(key)

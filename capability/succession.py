@@ -91,8 +91,8 @@ class Seat:
     """
     A group of nodes whose majority decides, or once decided, who may claim an exclusive task.
 
-    The group is replaced when, for example, one of its nodes leaves. *base* is the number of
-    decisions made by the earlier groups; this group's numbers follow it.
+    The group is replaced when, for example, one of its nodes leaves. *base* is the sum of the log
+    positions of the earlier handovers; this group's attempt numbers are offset by it.
     """
 
     voters: bytes

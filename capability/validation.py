@@ -287,7 +287,7 @@ class Validator:
 
     def completes_cutoff(self, entry: Entry, lane: Lane) -> bool:
         """
-        Whether a revocation or similar record names this log entry as the last valid one.
+        Whether this entry completes a log up to the cutoff of a revocation or similar record.
 
         The similar records are a root key's replacement, and a member vouching for another's
         revoked entries. Earlier entries can be checked against such a record only through the hash

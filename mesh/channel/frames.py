@@ -72,7 +72,7 @@ def framed_bytes(message_bytes: int) -> int:
 
 @define(eq=False)
 class FrameBuffer:
-    """Buffers bytes received from a socket and splits them into length-prefixed frames."""
+    """Splits received bytes into length-prefixed frames. Once drained, it holds less than one."""
 
     _data: bytearray = field(factory=bytearray, repr=False)
 

@@ -15,10 +15,10 @@ class Event(NamedTuple):
     """
     A notification that a tree item changed, as delivered to subscribers.
 
-    `cursor` is its sequence number on this node; the timestamp `hlc` gives the causal order across
-    nodes. `type` is one of `EVENT_TYPES`, and `data` is a field value of limited size. An event
-    without an actor is a correction: an earlier write has become invalid, or valid. It is a tuple
-    for speed, since one is created for every changed item.
+    `cursor` is its sequence number on this node, and increases by one; the timestamp `hlc` gives
+    the causal order across nodes. `type` is one of `EVENT_TYPES`, and `data` is a field value of
+    limited size. An event without an actor is a correction: an earlier write has become invalid, or
+    valid. It is a tuple for speed, since one is created for every changed item.
     """
 
     cursor: int

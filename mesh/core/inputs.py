@@ -220,8 +220,8 @@ class Decide:
     A request to award the exclusive task *node* to the local agent *session*.
 
     A majority of the nodes *voters* must agree, so that the task never runs twice at once. *lot* is
-    a random id that ties their signatures to this task. *is_alone* means that no other agent on
-    this node has the task, so an earlier award to this node may be replaced.
+    an id that ties their signatures to this task. *is_alone* means that no other agent on this
+    node has the task, so an earlier award to this node may be replaced.
     """
 
     request: int
@@ -238,8 +238,8 @@ class DecideValue:
     A request for a majority of the nodes *voters* to set an item's field by compare-and-set.
 
     It sets the field *name* of *node* to the encoded *value*, provided that decision number *after*
-    (0 for none) is still the field's latest. *lot* is a random id that ties their signatures to
-    this item. The reply is the winning value with its signatures.
+    (0 for none) is still the field's latest. *lot* is the random id of this group of voters. The
+    reply, `Stands`, has the winning value with its signatures.
     """
 
     request: int
@@ -257,7 +257,7 @@ class PassOn:
     """
     A request that the nodes *keys* decide from now on who may claim the exclusive task *node*.
 
-    A majority of *voters*, which decide it now, must sign the handover. *lot* is a random id that
+    A majority of *voters*, which decide it now, must sign the handover. *lot* is an id that
     ties their signatures to this task. The reply is a certificate that any node can verify, or a
     `Conflict` while the task is claimed.
     """

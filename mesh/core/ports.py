@@ -29,7 +29,7 @@ class StoredEntry:
 
 
 class LogReader(Protocol):
-    """Read access to a node's database: its committed log entries, snapshot and metadata."""
+    """Read access to a node's log entries, snapshot and metadata. Only committed data is seen."""
 
     def last_n(self) -> int:
         """Return the local sequence number of the newest log entry, or 0 if the log is empty."""
@@ -178,7 +178,7 @@ class ReplicaPort(Protocol):
 
 @frozen
 class Peer:
-    """A connected peer, as described by its handshake. It listens at `addresses`."""
+    """A connected peer, as described by its accepted hello message. It listens at `addresses`."""
 
     key: NodeKey
     features: int
@@ -201,7 +201,7 @@ class LinkMachine(Protocol):
         """Handle a new connection whose peer has been verified as a member of the network."""
 
     def closed(self, link: int) -> None:
-        """Handle a closed peer connection, even one that never completed its handshake."""
+        """Handle a closed peer connection, even one for which `ready` was never called."""
 
     def handle(self, link: int, message: Any, now: Now) -> list[Effect]:
         """Handle a verified peer's message. Raises ProtocolViolation before changing anything."""

@@ -11,7 +11,7 @@ from mesh.core.events import Event
 @frozen
 class PutEntry:
     """
-    A database write that appends a log entry with the row number *n* (never reused).
+    A database write that appends a log entry as row number *n* (ascending, never reused).
 
     *touched* lists the tree items that the entry affects. Entries written by this node (*own*) must
     be on disk before anything else happens; others can be fetched from peers again.
