@@ -194,8 +194,8 @@ class BlockingVerbs:
         """
         Count the unfinished tasks by state.
 
-        The keys are `ready`, `claimed`, `later` (deferred), `waiting` (for other work or a review)
-        and `stuck` (needs a person).
+        The keys are `ready`, `claimed`, `later` (deferred), `waiting` (paused, or waiting for other
+        work or a review) and `stuck` (needs a person).
         """
         result: dict[str, int] = self.ask("backlog", under=name_of(under), skills=joined(skills))
         return result

@@ -203,7 +203,7 @@ class Index:
         """
         Bring the search index up to date, letting other tasks run in between.
 
-        On return, all of the node's writes are committed to disk.
+        If it returns True, no database commit is in progress, so the caller reads durable state.
 
         Args:
             slices: Decides when to yield to the event loop.
@@ -305,7 +305,7 @@ class Index:
 
     def _requeue_gated_tasks(self, node: WorknodeId, item: Item, previous: Previous | None) -> None:
         """
-        Reindex completed tasks that a change to the item *node* may have put back in review.
+        Queue the completed tasks that a change to the item *node* may have put back in review.
 
         A task is done only once a validator or person confirms that it passed its required checks
         (gates). New ones can apply when the item gets a check, or moves below an item that has one.
@@ -343,7 +343,8 @@ class Index:
         """
         Open the search index, or reopen it if it no longer reflects the node's data.
 
-        That happens when the node reloads its state, or a leaked secret is hidden (redacted) in it.
+        That happens when the node reloads its state, finishes downloading the log, or a leaked
+        secret is hidden (redacted).
         """
         if self._tables is not None and not self._is_outdated():
             return

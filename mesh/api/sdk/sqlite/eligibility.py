@@ -1,4 +1,4 @@
-"""Which tasks in a SQLite task file can be claimed, by the rules of `mesh.worknode.obstacles`."""
+"""Which tasks in a SQLite task file are ready, by the rules of `mesh.worknode.obstacles`."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class _Graph:
 
 
 def obstacle(tx: Transaction, task: sqlite3.Row) -> Obstacle | None:
-    """Return the reason why no agent can claim the task now; None if it is ready."""
+    """Return the reason why the task is not offered to any agent now; None if it is ready."""
     needs = () if task["status"] in ENDED else tx.query(_OPEN_NEEDS, task["id"])
     if needs:
         return Obstacle(
@@ -124,7 +124,7 @@ def assigned_to_others(tx: Transaction, task: sqlite3.Row) -> list[str]:
 
 
 def is_offered(tx: Transaction, task: sqlite3.Row, *, respect_assignees: bool) -> bool:
-    """Whether the calling agent may claim the task: it is ready, and no assignment excludes it."""
+    """Whether the calling agent is offered the task: it is ready and no assignment excludes it."""
     if obstacle(tx, task) is not None:
         return False
     if not assigned_to_others(tx, task):

@@ -73,7 +73,8 @@ def backlog(tx: Transaction, args: dict[str, Any]) -> dict[str, int]:
     """
     Count the unfinished tasks by state: ready, claimed, deferred, waiting or stuck.
 
-    A task is waiting if it depends on other work, and stuck if it needs a person.
+    A task is waiting if it depends on other work or is reserved for its assignees, and stuck if it
+    needs a person.
     """
     counts = dict.fromkeys(("ready", "claimed", "later", "waiting", "stuck"), 0)
     statement = "SELECT * FROM worknodes WHERE urgency IS NOT NULL AND is_open"

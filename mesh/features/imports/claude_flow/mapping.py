@@ -1,5 +1,5 @@
 """
-Conversion of Claude Flow's rows to swarms, agents, tasks, results, decisions and notes.
+Conversion of Claude Flow's rows to swarms, agents, tasks, results, decisions, notes and comments.
 
 One file may mix the tables of several versions, so columns have several names. Each item keeps its
 complete row. A row of an unknown type becomes a document in a folder named after its data file.

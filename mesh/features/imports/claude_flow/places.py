@@ -40,7 +40,7 @@ def stores(path: Path) -> list[Path]:
     """
     Find the data files of the agent orchestrator Claude Flow, to import them.
 
-    Return the file at *path*, or those of the projects below it.
+    Return the file at *path*, or those of the projects in and below it.
 
     Raises:
         NotFound: The path does not exist.
