@@ -106,7 +106,7 @@ class Attacker(Watcher):
         self.kinds[kind] += 1
 
     def end_attack(self, kind: str) -> None:
-        """End a scheduled attack of this *kind*; after the last, restart as an honest node."""
+        """End a scheduled attack of this *kind*; after the last, run honest software again."""
         if self.kinds[kind] <= 0:
             return
         self.kinds[kind] -= 1

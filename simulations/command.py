@@ -328,7 +328,7 @@ def _format_work(result: Result) -> list[str]:
     if result.at_home_s is not None:
         took += f"; without help between regions: {_seconds(result.at_home_s)}"
     worked = ", ".join(f"{name} {count}" for name, count in result.worked.items())
-    more = f"{result.begun_again} tasks restarted, {result.lost_claims} claims lost to a race"
+    more = f"{result.begun_again} task restarts, {result.lost_claims} claims lost to a race"
     return [f"  all tasks done: {took}", f"  tasks done by region: {worked}; {more}"]
 
 

@@ -111,7 +111,7 @@ def _is_write_blocked(store: Store) -> bool:
 
 def _is_stuck_waiting(host: Host) -> bool:
     """
-    Whether a node that lost disk data cannot resume writing, as it awaits unreachable peers.
+    Whether a node that lost disk data now awaits only members that will never report to it.
 
     To avoid reusing a sequence number in its own log, such a node waits for every member to report
     how much of that log it stores.

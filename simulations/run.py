@@ -110,7 +110,7 @@ class Result:
     makespan_s: float | None = None
     #: The total time without help between regions.
     at_home_s: float | None = None
-    #: Tasks that were started more than once, and claims lost to a race.
+    #: Starts of tasks that had already been started, and claims lost to a race.
     begun_again: int = 0
     #: The greatest number of starts of any one task.
     begun_most: int = 0
@@ -334,8 +334,8 @@ def _has_blocked_writer(world: World) -> bool:
     Whether some simulated host still refuses writes after losing part of its own log.
 
     Such a host could reuse a sequence number, so it waits until every peer has reported how much of
-    that log it stores. The wait is sure to end only if all hosts are honest and few enough that
-    every pair connects; otherwise this returns False.
+    that log it stores; `Doctor` ends the wait for peers that it never connects to. Always returns
+    False if some host is dishonest, or if there are more than `ALL_PAIRS_MAX` hosts.
     """
     hosts = world.hosts
     if len(hosts) > ALL_PAIRS_MAX or len(world.honest) < len(hosts):

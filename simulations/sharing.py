@@ -194,8 +194,8 @@ def share(
         echo: Receives progress messages.
 
     Raises:
-        AssertionError: The run took far more than twice the ideal time, a task was not started and
-            done exactly once, or the hosts did not converge.
+        AssertionError: The run took longer than twice the ideal time plus ten tasks and a minute, a
+            task was not started and done exactly once, or the hosts did not converge.
     """
     began_s = time.process_time()
     world = settled_world(nodes, seed)

@@ -74,7 +74,7 @@ class DelegatedGrants(Checker):
             count = self.issued[grant.audience]
             self.require(
                 host,
-                f"issued {count} grants to the same idle node, more than the faults explain",
+                f"issued grant number {count} to one idle node, more than the faults explain",
                 that=count <= 1 + self._faults,
             )
 

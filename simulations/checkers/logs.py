@@ -156,7 +156,7 @@ class NoFork(Checker):
 @define(eq=False)
 class Timestamps(Checker):
     """
-    Checks that a host's HLC timestamps ascend, even across restarts, and stay near real time.
+    Checks that a host's HLC timestamps ascend, even across restarts, and are not far ahead.
 
     Log entries and buffered writes ascend separately, because a buffered write can get its
     timestamp while an earlier batch is still open. After a start, both exceed all earlier
@@ -226,9 +226,10 @@ class Timestamps(Checker):
 
     def _check_issued(self, host: Host, hlc: int, last: dict[int, int]) -> None:
         """
-        Check that a host's new HLC timestamp exceeds all that it has issued or applied before.
+        Check that a host's new HLC timestamp exceeds those it has applied, and its own in *last*.
 
-        It also must not be far ahead of real time.
+        *last* is for either log entries or buffered writes. The timestamp also must not be far
+        ahead of every honest clock.
         """
         applied = self._applied.get(host.number, -1)
         self.require(

@@ -33,7 +33,8 @@ class Degradation:
     """
     A fault that temporarily degrades one property of the whole network, such as packet loss.
 
-    The property *condition* is set to `amount` / *parts*; `amount` is between *low* and *high*.
+    The property *condition* is set to `amount` / *parts*. A random `amount` is drawn between *low*
+    and *high*; `--strike` may specify one outside that range.
     """
 
     condition: str

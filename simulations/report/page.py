@@ -27,7 +27,8 @@ _BARS: Final = (
     "when it took effect.</p>"
 )
 _STATES: Final = (
-    '<p class="note">A value of 1 means that all running hosts agree, apart from malicious ones. '
+    '<p class="note">A value of 1 means that all running hosts agree, apart from malicious ones '
+    "and those whose log a clone or a restored backup may have forked. "
     "Hosts with the same log entries may still differ in state: an entry with a future timestamp "
     "is not applied until that time.</p>"
 )
@@ -149,7 +150,7 @@ def _work(result: ReportData) -> list[str]:
     times = [
         ("all tasks done", _done(result["makespan_s"])),
         ("without help between regions", _done(result["at_home_s"])),
-        ("tasks restarted", f"{result['begun_again']:,}"),
+        ("task restarts", f"{result['begun_again']:,}"),
         ("claims lost to a race", f"{result['lost_claims']:,}"),
     ]
     head = ("agents of", *(f"tasks of {where}" for where in regions))
