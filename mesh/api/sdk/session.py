@@ -114,12 +114,12 @@ class Session(Aliases):
         self.state.has_claimed = True
         return Task(await self.ask("claim", node=name_of(node)), self)
 
-    async def claim_best(self, **filters: Any) -> dict[str, Any] | None:
+    async def claim_best(self, **chosen: Any) -> dict[str, Any] | None:
         """Claim the most urgent available task, if there is one."""
         self.state.has_claimed = True
         # Without the lock, two loops in one session could claim the same task.
         async with self.state.claim_lock:
-            task: dict[str, Any] | None = await self.ask("ready", claim=True, **filters)
+            task: dict[str, Any] | None = await self.ask("ready", claim=True, **chosen)
         return task
 
     def work(
