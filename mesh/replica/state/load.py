@@ -177,7 +177,7 @@ def read_proof(data: bytes) -> tuple[SignedHeader, SignedHeader]:
         return decode_signed_header(first), decode_signed_header(second)
     except (CodecError, FormError) as error:
         raise StorageError(
-            f"cannot read the stored proof that a node signed two conflicting log entries: {error}",
+            f"the stored proof that a node signed conflicting log entries cannot be read: {error}",
             hint="the log is damaged; run `mesh doctor`",
         ) from error
 

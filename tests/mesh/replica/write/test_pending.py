@@ -371,7 +371,7 @@ def test_damaged_row_is_reported_at_startup(data: bytes) -> None:
 def test_damaged_fork_proof_is_reported_at_startup(data: bytes) -> None:
     harness = MemberHarness()
     harness.node.store.commit([PutProof(harness.bob.author, 1, data)])
-    with pytest.raises(StorageError, match="forked log cannot be read") as caught:
+    with pytest.raises(StorageError, match="conflicting log entries cannot be read") as caught:
         harness.node.reload()
     assert "mesh doctor" in caught.value.hint
 
