@@ -53,8 +53,8 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     """
     Return the grants to revoke in order to remove the member *author* from the mesh.
 
-    If it joined with a single-use invitation, this is the invitation's own grant, because whoever
-    has the invitation could otherwise admit another node with it.
+    If it joined with a single-use invitation, this is the invitation's own grant, because anyone
+    with the invitation could otherwise admit another node with it.
     """
     grants = []
     for issued in entry_store.ledger.grants_held(author):
