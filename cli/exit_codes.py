@@ -1,4 +1,4 @@
-"""The exit codes, and the mapping to them from HTTP statuses."""
+"""The exit codes."""
 
 from __future__ import annotations
 
@@ -15,12 +15,3 @@ MEANINGS: Final[Mapping[int, str]] = {
     6: "denied: permission is missing",
     7: "unavailable or timed out; try again",
 }
-
-_OF_STATUS: Final = {400: 2, 403: 6, 404: 3, 409: 4, 412: 5, 413: 2, 503: 7, 504: 7}
-
-
-def of_status(status: int) -> int:
-    """Return the exit code for an HTTP status."""
-    if 200 <= status < 300:
-        return 0
-    return _OF_STATUS.get(status, 1)

@@ -41,7 +41,7 @@ def call_running(app: App, operation: str) -> Any:
     Raises:
         Unavailable: The node is not running or not responding.
     """
-    from cli.client import socket as client  # noqa: PLC0415 - `--help` needs no sockets
+    from mesh.api.socket import client  # noqa: PLC0415 - `--help` needs no sockets
 
     socket_path = app.home.find_socket()
     try:

@@ -73,7 +73,7 @@ def test_frequent_agent_commands_import_almost_nothing() -> None:
         "cli.client.session",
         "cli.coding_agents.hook",
         "cli.coding_agents.mcp_stdio",
-        "cli.client.socket",
+        "mesh.api.socket.client",
     ):
         assert rules.heavy_at_import(name, modules(), banned) == []
 

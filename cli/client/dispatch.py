@@ -43,7 +43,7 @@ def call(
     while True:
         socket_path = home.find_socket()
         if socket_path is not None:
-            from cli.client import socket as client  # noqa: PLC0415 - 15 ms that `--help` saves
+            from mesh.api.socket import client  # noqa: PLC0415 - 15 ms that `--help` saves
 
             try:
                 return client.call(

@@ -250,7 +250,7 @@ def _show_each(app: App, operation: Operation, data: list[dict[str, Any]]) -> in
 
     Failures are also printed to standard error.
     """
-    from cli.client.socket import NodeError  # noqa: PLC0415 - imported late
+    from mesh.api.socket.client import NodeError  # noqa: PLC0415 - imported late
 
     errors = [NodeError(item["error"], item["status"]) for item in data if "error" in item]
     code = errors[0].exit_code if errors else 0

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from cli.coding_agents.json_edit import rewritten
 from mesh.core.errors import Precondition
+from mesh.core.sessions import MCP_VARIABLES
 from mesh.features.coding_agents.hook_formats import USE, moment_of
 
 #: The hook timeout, after which the agent continues.
@@ -29,8 +30,6 @@ UNSANDBOXED: Final = (
     *("ask", "claim", "comment", "decide", "done", "error", "fail", "inbox", "list", "prime"),
     *("progress", "ready", "recall", "release", "remember", "renew", "search", "show", "tell"),
 )
-#: Codex passes an MCP server only the variables that are named.
-MCP_VARIABLES: Final = ("MESH_SESSION", "MESH_HOME")
 _CODEX_RULES: Final = f"""\
 # Written by worknode-mesh. These subcommands reach the local node and start no programs.
 prefix_rule(pattern=["mesh", {json.dumps(UNSANDBOXED)}], decision="allow")

@@ -14,9 +14,9 @@ from select import select
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client import session_records
-from cli.client import socket as client
 from cli.client.session import find_session
 from cli.coding_agents.hook_activity import has_timed_out, record_call, record_timeout
+from mesh.api.socket import client
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Unknown
 from mesh.features.coding_agents.hook_formats import (

@@ -11,10 +11,10 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.client import socket as client
 from cli.client.branch import current_branch
 from cli.client.session import find_session
 from cli.client.session_records import session_in
+from mesh.api.socket import client
 from mesh.core import sessions
 from mesh.core.errors import MeshError, UsageError
 

@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
 from cli.commands.work import connect
-from cli.git.repository import Repository
-from cli.git.transports import fetch_delivery
 from cli.output.gates import gate_check
-from cli.worker.code_metrics import findings, is_measured
-from cli.worker.plain import LATER
-from cli.worker.programs import git
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker.code_metrics import findings, is_measured
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.transports import fetch_delivery
+from mesh.worker.plain import LATER
+from mesh.worker.programs import git
 
 if TYPE_CHECKING:
     from cli.app import App

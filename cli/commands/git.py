@@ -21,13 +21,13 @@ import click
 from cli.app import App
 from cli.client.session import find_session
 from cli.coding_agents.mesh_command import mesh_command
-from cli.git import hooks
-from cli.git.repository import Repository
 from cli.output.render import short
 from cli.parsing.options import command
-from cli.worker.programs import git
 from mesh.core.errors import LocalError, MeshError, PlanViolation, Precondition
 from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker.git import hooks
+from mesh.worker.git.repository import Repository
+from mesh.worker.programs import git
 
 #: Final lines of a failing check kept on the task: enough to show the failure, not a full log.
 LINES_MAX: Final = 100

@@ -12,16 +12,9 @@ from attrs import evolve
 from cli.app import App
 from cli.client.link import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
-from cli.git.bundles import BundleRemote
-from cli.git.evidence import PATCH_OPTIONS
-from cli.git.lander import Lander
-from cli.git.options import GitOptions, git_options
-from cli.git.process import valid_unicode
-from cli.git.repository import Repository
-from cli.git.role import RoleHolder
 from cli.output import landing as output
 from cli.parsing.options import command
-from cli.worker.connection import Connection
+from cli.worker.git_options import GitOptions, git_options
 from mesh.core.errors import (
     Conflict,
     LocalError,
@@ -31,6 +24,13 @@ from mesh.core.errors import (
     Unavailable,
     UsageError,
 )
+from mesh.worker.connection import Connection
+from mesh.worker.git.bundles import BundleRemote
+from mesh.worker.git.evidence import PATCH_OPTIONS
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.role import RoleHolder
 
 #: How often a lander that keeps running looks at the queue.
 POLL_S: Final = 1.0

@@ -11,9 +11,9 @@ from cli import interrupts
 from cli.app import App
 from cli.output.processes import spawn as shown
 from cli.parsing.from_spec import handwritten
-from cli.worker.programs import find_program
 from mesh.core.errors import UsageError
 from mesh.operations.spec import Operation
+from mesh.worker.programs import find_program
 
 #: The polling interval of `logs --follow`.
 _FOLLOW_S: Final = 0.3

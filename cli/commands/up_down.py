@@ -203,8 +203,8 @@ def run_in_foreground(app: App, options: Any) -> None:
 @command("down")
 def down(app: App) -> None:
     """Stop the node. Pending writes are saved first."""
-    from cli.client import socket as client  # noqa: PLC0415 - beside their use
     from cli.daemon import spawn  # noqa: PLC0415 - beside their use
+    from mesh.api.socket import client  # noqa: PLC0415 - beside their use
 
     home = app.home.open(app.home.path)
     data: dict[str, Any] = {"was_running": False}

@@ -17,20 +17,20 @@ import click
 
 from cli.app import App, OutputClosed, discard
 from cli.client.link import explain_stale_link, linked_project
-from cli.git.options import GitOptions, git_options
-from cli.git.workspace import GitWorkspace
 from cli.parsing.options import command
-from cli.worker.agents.options import AgentOptions, agent_options, show_dry_run
-from cli.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
-from cli.worker.connection import Connection, NodeDown, is_transient
-from cli.worker.execution import Toolkit
-from cli.worker.plain import PlainDriver
-from cli.worker.protocols import Driver
-from cli.worker.runner import Worker
+from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
+from cli.worker.git_options import GitOptions, git_options
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
 from mesh.storage.worker_registry import registrations
+from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
+from mesh.worker.connection import Connection, NodeDown, is_transient
+from mesh.worker.execution import Toolkit
+from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.plain import PlainDriver
+from mesh.worker.protocols import Driver
+from mesh.worker.runner import Worker
 
 #: Commands that one worker runs at once. Each has a thread.
 JOBS_MAX: Final = 64

@@ -13,11 +13,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from cli.client import socket as client
 from cli.client.dispatch import BUSY_S_MAX
-from cli.client.socket import NodeError
 from cli.daemon.main import Options
 from cli.daemon.prefork import launch
+from mesh.api.socket import client
+from mesh.api.socket.client import NodeError
 from mesh.core.errors import LocalError, Unknown
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home, HomeLock

@@ -12,9 +12,9 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from cli.client.socket import NotRunning
 from cli.demo import backlog, landing
 from cli.demo.machines import DemoFailed, Machine, form_mesh
+from mesh.api.socket.client import NotRunning
 from mesh.core.errors import MeshError
 
 

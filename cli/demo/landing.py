@@ -14,7 +14,7 @@ from attrs import define, field
 
 from cli.demo import scripted_agent as agent
 from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait, wait_until_equal
-from cli.git.process import Git
+from mesh.worker.git.process import Git
 
 #: Each task with its prerequisites.
 _PLAN: Final = {

@@ -14,7 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from cli.client import socket as client
+from mesh.api.socket import client
 from mesh.storage.home import Home
 
 #: The limit for one step. None takes a tenth of this on an idle machine.

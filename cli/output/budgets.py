@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cli.output.render import done, one_line, short, span, truncate
+from cli.output.render import done, one_line, short, truncate
+from mesh.core.durations import span
 
 _REASON_CHARACTERS_MAX: Final = 200
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import done, one_line, or_dash, short, span
+from cli.output.render import done, one_line, or_dash, short
+from mesh.core.durations import span
 
 
 def escalate(data: dict[str, Any]) -> str:

@@ -6,8 +6,9 @@ import shlex
 from typing import Any, Final
 
 from cli.output.budgets import usage_line
-from cli.output.render import one_line, or_dash, span, table, truncate
+from cli.output.render import one_line, or_dash, table, truncate
 from cli.output.worknodes import list_
+from mesh.core.durations import span
 
 #: The length of the longest bar, in characters.
 _BAR: Final = 30

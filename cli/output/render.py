@@ -10,7 +10,6 @@ from typing import Any, Final
 
 UNKNOWN: Final = "-"
 _TITLE_CHARACTERS: Final = 60
-_SPAN_UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 _UNITS: Final = ((86_400, "days"), (3_600, "h"), (60, "min"), (1, "s"))
 #: Anything but Latin letters and the symbols that commands print, which all take one cell.
 _MAYBE_WIDE: Final = "[^\0-\u02ff\u2010-\u2027✓→█]"
@@ -106,15 +105,6 @@ def elapsed(seconds: float) -> str:
     """Format an elapsed time in the largest unit that fits twice: `3 days`, `45 min`."""
     size, unit = next(((s, u) for s, u in _UNITS if seconds >= 2 * s), _UNITS[-1])
     return f"{max(0.0, seconds) / size:.0f} {unit}"
-
-
-def span(seconds: int) -> str:
-    """Format a duration in the syntax that options accept, such as `1h 30m`."""
-    parts = []
-    for unit, size in _SPAN_UNITS:
-        count, seconds = divmod(seconds, size)
-        parts += [f"{count}{unit}"] if count else []
-    return " ".join(parts) or "0s"
 
 
 def seconds_since(at: str) -> float:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import one_line, or_dash, short, span, table
+from cli.output.render import one_line, or_dash, short, table
+from mesh.core.durations import span
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:

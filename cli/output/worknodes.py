@@ -8,7 +8,8 @@ from itertools import groupby
 from typing import Any, Final
 
 from cli.output.budgets import history_lines
-from cli.output.render import done, fits, one_line, or_dash, short, span, table, truncate
+from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
+from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
 
 _EVENT_CHARACTERS: Final = 30

@@ -12,6 +12,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 DETECTED_PREFIX: Final = "@"
+#: The variables from which `mesh mcp` takes its session and home. Codex passes only named ones.
+MCP_VARIABLES: Final = ("MESH_SESSION", "MESH_HOME")
 _ID_CHARACTERS_SHOWN: Final = 8
 _UUID_CHARACTERS: Final = 36
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.client.socket import is_served
+from mesh.api.socket.client import is_served
 from mesh.storage.home import Home
 from tests.acceptance.systemd import skip_reason
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine

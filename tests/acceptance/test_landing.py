@@ -15,7 +15,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import form_mesh
-from tests.cli.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.worker.agents.driver import PROFILES
+from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
 from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Text, serving
 from tests.cli.machine import LOOPBACK_ONLY, Machine

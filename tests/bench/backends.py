@@ -125,7 +125,7 @@ def _client(backend: str, session: str) -> Ask:
                 return HANDLERS[name](Transaction.of(database, args, "bench"), args)
 
         return ask_file
-    from cli.client import socket as client
+    from mesh.api.socket import client
     from mesh.storage.home import Home
 
     path = Home(Path(backend)).find_socket()

@@ -36,8 +36,8 @@ from tests.bench.commands import MESH, run_python
 from tests.bench.corpus import KEYS, UPDATES
 from tests.bench.measure import best, machine, rss_bytes, timed, version_of
 from tests.bench.members import LOOPBACK, founded
-from tests.cli.git.projects import ENVIRONMENT
 from tests.cli.machine import LOOPBACK_ONLY
+from tests.mesh.worker.git.projects import ENVIRONMENT
 
 #: Scales a size down for `--quick`.
 Size = Callable[[int], int]

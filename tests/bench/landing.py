@@ -11,13 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cli.git.shell import Shell
-from cli.worker.connection import Connection
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
+from mesh.worker.connection import Connection
+from mesh.worker.git.shell import Shell
 from tests.bench.measure import Results, Row, timed
-from tests.cli.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.mesh.worker.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh
 
 LANDINGS: Final = 9
 FILES: Final = (10, 1_000)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from cli.client import socket as client
+from mesh.api.socket import client
 from mesh.storage.home import Home
 from tests.bench.measure import Results, Row, percentile, rss_bytes
 from tests.cli.machine import LOOPBACK_ONLY, Machine

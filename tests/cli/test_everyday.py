@@ -2,9 +2,9 @@
 
 import pytest
 
-from cli.git.process import Git
 from cli.group import COMMANDS
 from cli.parsing.suggestions import no_command
+from mesh.worker.git.process import Git
 from tests.cli.machine import Machine
 
 pytestmark = pytest.mark.integration

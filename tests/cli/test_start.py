@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.client import socket as client
 from cli.daemon import spawn
 from cli.main import main
+from mesh.api.socket import client
 from mesh.storage import Home
 from mesh.storage.errors import HomeInUse
 from tests.cli.machine import LOOPBACK_ONLY, Machine

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from cli.client.session import _shell_mode
-from cli.worker.programs import find_program
 from mesh.core.errors import NotFound
+from mesh.worker.programs import find_program
 from tests.cli.machine import Machine
 
 

@@ -12,7 +12,7 @@ import pytest
 from cli.app import App
 from cli.client import legacy_claims, session
 from cli.client.session import find_session
-from cli.client.socket import NodeError
+from mesh.api.socket.client import NodeError
 from mesh.core import sessions
 from mesh.core.errors import MeshError
 from mesh.core.sessions import Process

@@ -1,1 +1,1 @@
-"""The Unix socket server."""
+"""The node's Unix socket: its server and its blocking client."""

@@ -1,5 +1,5 @@
 """
-The replicated side of landing (merging a task's commit). The git commands are in `cli.git`.
+The replicated side of landing (merging a task's commit). The git commands are in `mesh.worker.git`.
 
 A worker records the target branch (`_land`) and its commits (`_change`) on the task. The task then
 stays in the stage `landing` until a lander, the process that merges commits, records the merge

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from cli.client import session_records
-from cli.client import socket as client
 from cli.client.session import find_session
 from cli.coding_agents.agent_files import UNSANDBOXED, config_files, mcp_config
+from mesh.api.socket import client
 from mesh.core import sessions
 from mesh.core.errors import Denied
 from mesh.features.tasks.claim_reaper import release_dead_claims

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from cli.git import hooks
-from cli.git.repository import Repository
+from mesh.worker.git import hooks
+from mesh.worker.git.repository import Repository
 from tests.cli.machine import ROOT, Machine
 
 Git = Callable[..., subprocess.CompletedProcess[str]]

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from cli.client import socket as client
+from mesh.api.socket import client
 from mesh.storage.home import Home
 from tests.browser import Browser, Page, chromium
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from cli.group import HANDWRITTEN
 from cli.output import cluster, render, renderer_of, status, worknodes
 from cli.parsing.fast_path import RUNNERS
+from mesh.core.durations import span
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.kinds import BUILT_IN_KINDS
 from mesh.worknode.text import parse_duration
@@ -43,7 +44,7 @@ def test_unreplicated_writes_are_reported() -> None:
 
 @given(st.integers(0, 10**9))
 def test_duration_is_rendered_in_input_syntax(seconds: int) -> None:
-    assert parse_duration(worknodes.span(seconds)) == seconds
+    assert parse_duration(span(seconds)) == seconds
 
 
 def test_the_estimate_of_a_worknode_has_a_unit() -> None:

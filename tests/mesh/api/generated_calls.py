@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 import trio
 
 from cli.app import App
-from cli.client import socket as client
 from cli.parsing import fast_path
 from mesh.api.mcp.protocol import TOOLS
 from mesh.api.sdk.session import Session
+from mesh.api.socket import client
 from mesh.core.errors import MeshError
 from mesh.operations.envelope import STATUS
 from mesh.operations.spec import Argument, Operation

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from cli.client import socket as client
 from mesh import connect, open_node
+from mesh.api.socket import client
 from tests.mesh.api.http.test_listener import open_site
 from tests.mesh.node.test_node import founded
 

@@ -1,0 +1,152 @@
+"""The options of `mesh work` that concern coding agents."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+from attrs import fields_dict, frozen
+
+from cli.app import App
+from cli.coding_agents.mesh_command import mesh_command
+from mesh.core.errors import UsageError
+from mesh.storage.errors import HomeMissing
+from mesh.worker.agents.driver import PROFILES, AgentDriver
+from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
+from mesh.worker.agents.transcript import Launch
+from mesh.worker.programs import find_program
+from mesh.worknode.text import parse_duration
+
+#: Agents print nothing while a command runs, and Claude Code lets one take ten minutes.
+STALL_S_DEFAULT: Final = 1_800
+
+
+_Command = TypeVar("_Command", bound=Callable[..., Any])
+_OPTIONS: Final = (
+    click.option(
+        "--agent",
+        type=click.Choice(list(PROFILES)),
+        help="Run this coding agent for each task. Arguments after -- are passed to it.",
+    ),
+    click.option(
+        "--model",
+        metavar="NAME",
+        help="Have the coding agent use this model. Default: that of --role.",
+    ),
+    click.option(
+        "--prompt",
+        type=click.Path(path_type=Path),
+        metavar="FILE",
+        help=f"Build the agent's prompt from this template. Default: {TEMPLATE_PATH}, if any.",
+    ),
+    click.option(
+        "--stall",
+        metavar="TIME",
+        help="Fail a task's attempt after this long without output; 0s for never. Default: 30m "
+        "with --agent, otherwise never.",
+    ),
+    click.option(
+        "--dry-run",
+        is_flag=True,
+        help="Show the agent's command, its permissions and the next prompt, and exit.",
+    ),
+)
+
+
+def agent_options(command: _Command) -> _Command:
+    """Add the click options for coding agents, such as --agent and --model, to *command*."""
+    for option in reversed(_OPTIONS):
+        command = option(command)
+    return command
+
+
+@frozen(kw_only=True)
+class AgentOptions:
+    """The parsed options of `mesh work` that select and configure a coding agent."""
+
+    agent: str | None
+    model: str | None
+    prompt: Path | None
+    stall: str | None
+    dry_run: bool
+
+    @classmethod
+    def take(cls, options: dict[str, Any]) -> AgentOptions:
+        """Remove the coding agent options from click's keyword arguments, and return them."""
+        return cls(**{name: options.pop(name) for name in fields_dict(cls)})
+
+    @property
+    def stall_s(self) -> int | None:
+        if self.stall is None:
+            return STALL_S_DEFAULT if self.agent else None
+        return parse_duration(self.stall) or None
+
+    def check(self, app: App, arguments: Sequence[str]) -> None:
+        """
+        Raise an error if the options of `mesh work` conflict or its program is not installed.
+
+        Also warn if a known coding agent is run as a plain command, without --agent.
+        """
+        if self.agent is not None:
+            if arguments and Path(arguments[0]).name in PROFILES:
+                raise UsageError(
+                    f"--agent {self.agent} already names the program",
+                    hint=f"leave out {arguments[0]!r:.60}; what follows -- is passed to the agent",
+                )
+            if not self.dry_run:
+                find_program(self.agent)
+            return
+        if not arguments:
+            raise UsageError(
+                "no command was given to run for each task", hint="add --agent NAME, or -- COMMAND"
+            )
+        if self.model or self.prompt or self.dry_run:
+            raise UsageError(
+                "--model, --prompt and --dry-run need --agent",
+                hint=f"add --agent {'|'.join(PROFILES)}",
+            )
+        find_program(arguments[0])
+        if (name := Path(arguments[0]).name) in PROFILES:
+            app.note(
+                f"warning: {name} exits with 0 even if it has no permission to edit, and as a "
+                f"plain command that completes the task. Use `mesh work --agent {name}`, which "
+                "grants the permissions, writes a prompt and reads the outcome"
+            )
+
+    def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
+        """Return the `AgentDriver` that runs the chosen coding agent with extra *arguments*."""
+        assert self.agent is not None
+        launch = Launch(self.model or role_model, (*shlex.split(mesh_command(app)), "mcp"))
+        template = load_template(self.prompt, Path.cwd())
+        task_filter = {"respect_assignees": True}
+        return AgentDriver(
+            PROFILES[self.agent], launch, template, tuple(arguments), self.stall_s, task_filter
+        )
+
+
+def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) -> None:
+    """
+    Print the coding agent's command line, permissions and next prompt, without running it.
+
+    No task is claimed.
+    """
+    profile, argv, prompt = driver.profile, driver.argv(Path.cwd()), None
+    wanted = {name: value for name, value in task_filter.items() if value is not None}
+    wanted |= driver.task_filter
+    with suppress(HomeMissing):
+        for task in app.call("ready", {**wanted, "limit": 1}):
+            prompt = render(driver.template, task, app.call("brief", {"node": task["id"]}))
+    if shutil.which(argv[0]) is None:
+        app.note(f"{argv[0]} is not installed, or not on PATH")
+    lines = [
+        f"command: {shlex.join(argv)}",
+        f"permissions: it may {profile.permissions}",
+        "no task is ready" if prompt is None else f"prompt for the next task:\n\n{prompt.rstrip()}",
+    ]
+    data = {"agent": profile.name, "command": argv, "permissions": profile.permissions}
+    app.done({**data, "prompt": prompt}, "\n".join(lines))

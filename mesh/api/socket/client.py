@@ -1,0 +1,208 @@
+"""
+The blocking client for a node's socket: one JSON line out, JSON lines back.
+
+Most commands finish in the time that Python takes to import an HTTP client, so one is loaded only
+for a node of an earlier version.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import time
+
+# Use the C module directly: importing `socket` takes a tenth of a command's time.
+from _socket import AF_UNIX, SOCK_STREAM, socket
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, ClassVar, Final
+
+from mesh.core.errors import MeshError, Unavailable, Unknown
+from mesh.operations.version import VERSION
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+#: How long to wait for a response; slightly longer than the node waits for its disk.
+RESPONSE_TIMEOUT_S: Final = 35.0
+_CONNECT_RETRY_S: Final = 0.05
+_READ_BYTES: Final = 256 * 1024
+#: The longest timeout whose milliseconds fit in a C `int`.
+_POLL_S_MAX: Final = (2**31 - 1) / 1_000
+#: By HTTP status.
+_EXIT_CODES: Final = {400: 2, 403: 6, 404: 3, 409: 4, 412: 5, 413: 2, 503: 7, 504: 7}
+
+
+class NotRunning(Exception):
+    """No node listens on the local Unix socket, so the request was not sent."""
+
+
+class NodeError(MeshError):
+    """An error returned by the node, with its own code and exit code."""
+
+    # These are class attributes in `mesh.core.errors`, but per instance here.
+    code: str  # type: ignore[misc]
+    exit_code: int  # type: ignore[misc]
+    retryable: bool  # type: ignore[misc]
+
+    def __init__(self, error: Mapping[str, Any], status: int) -> None:
+        super().__init__(str(error.get("message", "")), hint=str(error.get("hint", "")))
+        self.code = str(error.get("code", "error"))
+        self.exit_code = _EXIT_CODES.get(status, 1)
+        self.retryable = bool(error.get("retryable", False))
+
+
+class Interrupted(Unknown):
+    """The connection to the node broke after a request was sent, so its outcome is unknown."""
+
+    code: ClassVar[str] = "unknown"
+
+
+def connect(path: Path | str, timeout_s: float) -> socket:
+    """
+    Connect to the node at *path*, waiting while its queue of connections is full.
+
+    Raises:
+        NotRunning: Nothing listens there.
+        Denied: A sandbox forbids the connection.
+        Unavailable: The queue stayed full for *timeout_s*.
+    """
+    deadline_s = time.monotonic() + min(timeout_s, RESPONSE_TIMEOUT_S)
+    while True:
+        try:
+            connection = socket(AF_UNIX, SOCK_STREAM)
+        except OSError as error:
+            _raise_if_sandboxed(error)
+            raise
+        # A longer timeout would overflow in `poll`, turning a year into 18 days.
+        connection.settimeout(timeout_s if timeout_s <= _POLL_S_MAX else None)
+        try:
+            connection.connect(str(path))
+        except OSError as error:
+            connection.close()
+            _raise_if_sandboxed(error)
+            if not isinstance(error, BlockingIOError):
+                raise NotRunning from error
+            if time.monotonic() >= deadline_s:
+                raise Unavailable(
+                    "the node is busy and accepts no connections", hint="try again in a moment"
+                ) from error
+            time.sleep(_CONNECT_RETRY_S)
+        else:
+            return connection
+
+
+def _raise_if_sandboxed(error: OSError) -> None:
+    # File permissions give EACCES instead.
+    if error.errno == errno.EPERM:
+        from mesh.api.socket.sandboxed import sandbox_error  # noqa: PLC0415 - only after this error
+
+        raise sandbox_error() from error
+
+
+def is_served(path: Path | None) -> bool:
+    """Whether a node listens at *path*, even if it is busy."""
+    if path is None:
+        return False
+    try:
+        connect(path, 1.0).close()
+    except NotRunning:
+        return False
+    except Unavailable:
+        return True
+    return True
+
+
+def call(
+    path: Path | str,
+    name: str,
+    arguments: Mapping[str, Any],
+    *,
+    timeout_s: float | None = None,
+    on_item: Callable[[Any], None] | None = None,
+    warn: Callable[[str], None],
+    on_warning: Callable[[str], None] | None = None,
+) -> Any:
+    """
+    Run one operation on the node that listens at *path*.
+
+    *warn* receives notes about the connection, and the operation's warnings unless *on_warning*
+    takes them.
+
+    Raises:
+        NotRunning: Nothing listens there; nothing was sent.
+        NodeError: The node returned an error.
+        Unknown: It was sent but no complete response came, so it may or may not have happened.
+    """
+    wait_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
+    try:
+        response = _call_jsonl(path, name, arguments, wait_s, on_item)
+        if response is None:
+            from mesh.api.socket import legacy_http  # noqa: PLC0415 - see above
+
+            response = legacy_http.call(connect(path, wait_s), name, arguments, on_item=on_item)
+    except TimeoutError as error:
+        raise Unknown(
+            f"the node did not respond within {wait_s:g} s, so the operation may or may not have "
+            "happened",
+            hint="check whether it took effect before you try again",
+        ) from error
+    except (OSError, ValueError) as error:
+        raise Interrupted(
+            "the node disconnected before it responded, so the operation may or may not have "
+            "happened",
+            hint="run `mesh status`, and check whether it took effect before you try again",
+        ) from error
+    if (version := response.get("version")) != VERSION:
+        warn(
+            f"the running node is version {version or '(unknown)'}, this command is {VERSION}: "
+            "restart it with `mesh down` and `mesh up`"
+        )
+    if "error" in response:
+        raise NodeError(response["error"], response["status"])
+    for warning in response.get("warnings", ()):
+        (on_warning or warn)(warning)
+    return response["data"]
+
+
+def _call_jsonl(
+    path: Path | str,
+    name: str,
+    arguments: Mapping[str, Any],
+    wait_s: float,
+    on_item: Callable[[Any], None] | None,
+) -> dict[str, Any] | None:
+    """
+    Send one request to the node as a JSON line, and return its response.
+
+    Returns None if the node is of an older version that speaks only HTTP, and so did nothing.
+    """
+    request = {"op": name, "arguments": arguments, "tell": on_item is not None}
+    connection = connect(path, wait_s)
+    try:
+        # A node that rejects a request early stops reading, but its response can still be read.
+        with suppress(BrokenPipeError, ConnectionResetError):
+            # The blank line ends the request for a node that parses it as HTTP.
+            connection.sendall(json.dumps(request).encode() + b"\n\n")
+        for line in _lines(connection):
+            if line.startswith(b"HTTP/"):
+                return None
+            document: dict[str, Any] = json.loads(line)
+            if "told" not in document:
+                return document
+            if on_item is not None:
+                on_item(document["told"])
+    finally:
+        connection.close()
+    raise ConnectionResetError
+
+
+def _lines(connection: socket) -> Iterator[bytes]:
+    """Yield the received lines, dropping an incomplete last one."""
+    parts: list[bytes] = []
+    while data := connection.recv(_READ_BYTES):
+        first, *more = data.split(b"\n")
+        parts.append(first)
+        for part in more:
+            yield b"".join(parts)
+            parts = [part]

@@ -1,0 +1,86 @@
+"""The profile of Claude Code: `claude -p` with its stream of JSON events."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, Final
+
+from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+
+#: It retries a rejected key for minutes. One retry lets it renew an expired token.
+_LOGIN_TRIES_MAX: Final = 2
+
+
+def _argv(launch: Launch) -> list[str]:
+    server = {"command": launch.mcp_server[0], "args": launch.mcp_server[1:]}
+    return [
+        *("claude", "--mcp-config", json.dumps({"mcpServers": {"mesh": server}})),
+        *("--allowedTools", "Bash,mcp__mesh", "--permission-mode", "acceptEdits"),
+        *(("--model", launch.model) if launch.model else ()),
+        *("--output-format", "stream-json", "--verbose", "-p"),
+    ]
+
+
+def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    if isinstance(session := event.get("session_id"), str):
+        transcript.session = session
+    match event:
+        case {"type": "system", "subtype": "init", "model": str(model)}:
+            transcript.model = model
+        case {"type": "system", "subtype": "api_retry", "error_status": 401 | 403 as status}:
+            if count(event, "attempt") >= _LOGIN_TRIES_MAX:
+                transcript.error = AgentError(f"{event.get('error')} (status {status})", status)
+                transcript.is_fatal = True
+        case {"type": "rate_limit_event", "rate_limit_info": {"status": status} as limit}:
+            transcript.reset_at_s = number(limit, "resetsAt") if status == "rejected" else None
+        case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
+            # These counts matter only if the run is cut short. Each content block repeats them.
+            if message != transcript.counted:
+                transcript.counted = message
+                _add_usage(transcript, usage)
+        case {"type": "result"}:
+            _read_result(transcript, event)
+
+
+def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
+    text, models = result.get("result"), result.get("modelUsage")
+    if isinstance(models, dict) and models:
+        # Unlike `usage`, this includes subagents.
+        transcript.reset_tokens()
+        for usage in models.values():
+            fresh = count(usage, "inputTokens") + count(usage, "cacheCreationInputTokens")
+            cached, output = count(usage, "cacheReadInputTokens"), count(usage, "outputTokens")
+            transcript.add_tokens(fresh=fresh, cached=cached, output=output)
+    elif "usage" in result:
+        transcript.reset_tokens()
+        _add_usage(transcript, result["usage"])
+    transcript.cost_usd = number(result, "total_cost_usd")
+    denials = result.get("permission_denials")
+    for denial in denials if isinstance(denials, list) else ():
+        transcript.record_refusal(
+            str(denial.get("tool_name")) if isinstance(denial, dict) else "a tool"
+        )
+    # `subtype` is "success" for API errors too.
+    if result.get("is_error"):
+        message = text or result.get("errors") or result.get("subtype") or "unknown error"
+        transcript.error = AgentError(str(message), count(result, "api_error_status") or None)
+    else:
+        transcript.set_answer(text if isinstance(text, str) else "")
+        transcript.has_ended, transcript.error = True, None
+
+
+def _add_usage(transcript: Transcript, usage: object) -> None:
+    transcript.add_tokens(
+        fresh=count(usage, "input_tokens") + count(usage, "cache_creation_input_tokens"),
+        cached=count(usage, "cache_read_input_tokens"),
+        output=count(usage, "output_tokens"),
+    )
+
+
+PROFILE: Final = Profile(
+    "claude",
+    "edit files in its folder, run any shell command, and use the mesh's tools",
+    _argv,
+    _read_event,
+)

@@ -1,0 +1,85 @@
+"""The profile of Codex: `codex exec --json` in its own sandbox."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import datetime, timedelta
+from typing import Any, Final
+
+from mesh.core.sessions import MCP_VARIABLES
+from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count
+
+#: "Try again at May 18th, 2033 3:33 AM", in local time; the date is left out if it is today.
+_RESET: Final = re.compile(
+    r"try again at (?:(\w{3})\w* (\d{1,2})\w\w, (\d{4}) )?(\d{1,2}:\d\d [AP]M)", re.IGNORECASE
+)
+
+
+def _argv(launch: Launch) -> list[str]:
+    # The sandbox blocks the node's socket, but MCP servers run outside it.
+    server = {
+        "command": launch.mcp_server[0],
+        "args": launch.mcp_server[1:],
+        "env_vars": MCP_VARIABLES,
+        "default_tools_approval_mode": "approve",
+    }
+    table = ", ".join(f"{key}={json.dumps(v, ensure_ascii=False)}" for key, v in server.items())
+    return [
+        *("codex", "exec", "--json", "--sandbox", "workspace-write", "--skip-git-repo-check"),
+        *(word for folder in launch.git_folders for word in ("--add-dir", str(folder))),
+        *("--config", f"mcp_servers.mesh={{{table}}}"),
+        *(("--model", launch.model) if launch.model else ()),
+    ]
+
+
+def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    # Events and items of the type "error" are retries and warnings; only `turn.failed` is final.
+    match event:
+        case {"type": "thread.started", "thread_id": str(thread)}:
+            transcript.session = thread
+        case {"type": "item.completed", "item": {"type": "agent_message", "text": str(text)}}:
+            transcript.set_answer(text)
+        case {"type": "item.completed", "item": {"type": "file_change", "status": "failed"}}:
+            transcript.record_refusal("apply_patch")
+        case {"type": "item.completed", "item": {"type": str(tool), "status": "declined"}}:
+            transcript.record_refusal(tool)
+        case {"type": "turn.completed"}:
+            # Its input includes the cached tokens, and its output the reasoning.
+            cached = count(event, "usage", "cached_input_tokens")
+            fresh = count(event, "usage", "input_tokens") - cached
+            output = count(event, "usage", "output_tokens")
+            transcript.reset_tokens()
+            transcript.add_tokens(fresh=fresh, cached=cached, output=output)
+            transcript.has_ended = True
+        case {"type": "turn.failed", "error": {"message": str(message)}}:
+            transcript.error = AgentError(message)
+            transcript.reset_at_s = reset_time(message, datetime.now().astimezone())
+
+
+def reset_time(message: str, now: datetime) -> float | None:
+    """
+    Return the Unix time at which Codex's usage limit resets, parsed from its error *message*.
+
+    The message names only a minute, so the end of that minute is returned.
+    """
+    match = _RESET.search(message)
+    if match is None:
+        return None
+    month, day, year, clock = match.groups()
+    date = f"{year} {month} {day}" if year else f"{now:%Y %b %d}"
+    with suppress(ValueError, OverflowError, OSError):
+        moment = datetime.strptime(f"{date} {clock}", "%Y %b %d %I:%M %p").astimezone()
+        return (moment + timedelta(minutes=1)).timestamp()
+    return None
+
+
+PROFILE: Final = Profile(
+    "codex",
+    "write to its folder and that repository's git data, run shell commands in its sandbox "
+    "without network, and use the mesh's tools",
+    _argv,
+    _read_event,
+)

@@ -1,0 +1,58 @@
+"""The profile of Gemini CLI, with its stream of JSON events."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count
+
+#: A tool that a policy denies is not even registered.
+_REFUSALS: Final = ("policy_violation", "tool_not_registered", "path_not_in_workspace")
+
+
+def _argv(launch: Launch) -> list[str]:
+    return [
+        *("gemini", "--allowed-tools", "run_shell_command", "--approval-mode", "auto_edit"),
+        *(("--model", launch.model) if launch.model else ()),
+        *("--output-format", "stream-json", "--skip-trust"),
+    ]
+
+
+def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    match event:
+        case {"type": "init", "session_id": str(session)}:
+            transcript.session = session
+            transcript.model = model if isinstance(model := event.get("model"), str) else None
+        case {"type": "message", "role": "assistant", "content": str(text)}:
+            transcript.set_answer(transcript.answer + text)
+        case {"type": "tool_use"}:
+            # What it said before using a tool is not its final answer.
+            transcript.set_answer("")
+        case {"type": "tool_result", "tool_id": str(call), "error": {"message": str(message)}}:
+            if event["error"].get("type") in _REFUSALS or "Path not in workspace" in message:
+                transcript.record_refusal(call.partition("__")[0])
+        case {"type": "result"}:
+            _read_result(transcript, event)
+
+
+def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
+    prompt, cached = count(result, "stats", "input_tokens"), count(result, "stats", "cached")
+    # Only the total includes the reasoning.
+    output = max(count(result, "stats", "total_tokens") - prompt, 0)
+    output = output or count(result, "stats", "output_tokens")
+    transcript.reset_tokens()
+    transcript.add_tokens(fresh=prompt - cached, cached=cached, output=output)
+    match result:
+        case {"status": "success"}:
+            transcript.has_ended = True
+        case {"error": {"message": str(message)}}:
+            transcript.error = AgentError(message)
+
+
+PROFILE: Final = Profile(
+    "gemini",
+    "edit files in its folder, which it trusts for the run, and run any shell command",
+    _argv,
+    _read_event,
+)

@@ -1,0 +1,62 @@
+"""The profile of OpenCode: `opencode run --format json`, and its error log."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+
+#: A failed request to the main model. Requests for a title have `small=true`.
+_STREAM_ERROR: Final = re.compile(r'message="stream error".* small=false .*error\.error="(.*)"')
+_REFUSAL: Final = re.compile(r"rejected permission|rule which prevents|unavailable tool")
+
+
+def _argv(launch: Launch) -> list[str]:
+    # It waits for as long as a quota's `retry-after` says, and reports that only in its log.
+    return [
+        *("opencode", "run", "--format", "json", "--print-logs", "--log-level", "ERROR"),
+        *(("--model", launch.model) if launch.model else ()),
+    ]
+
+
+def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    if isinstance(session := event.get("sessionID"), str):
+        transcript.session = transcript.session or session
+    transcript.retrying = None
+    match event:
+        case {"type": "text", "part": {"text": str(text)}}:
+            transcript.set_answer(text)
+        case {"type": "tool_use", "part": {"tool": str(tool), "state": {"error": str(error)}}}:
+            if _REFUSAL.search(error):
+                transcript.record_refusal(tool)
+        case {"type": "step_finish", "part": dict(step)}:
+            tokens = step.get("tokens")
+            transcript.add_tokens(
+                fresh=count(tokens, "input") + count(tokens, "cache", "write"),
+                cached=count(tokens, "cache", "read"),
+                output=count(tokens, "output") + count(tokens, "reasoning"),
+            )
+            if (cost := number(step, "cost")) is not None:
+                transcript.cost_usd = (transcript.cost_usd or 0) + cost
+            transcript.has_ended = step.get("reason") not in ("tool-calls", "length")
+        case {"type": "error", "error": dict(error)}:
+            data = error["data"] if isinstance(error.get("data"), dict) else {}
+            message = f"{error.get('name', 'error')}: {data.get('message', '')}"
+            transcript.error = AgentError(message, count(data, "statusCode") or None)
+
+
+def _read_log(transcript: Transcript, line: str) -> None:
+    if match := _STREAM_ERROR.search(line):
+        transcript.retrying = match[1]
+
+
+PROFILE: Final = Profile(
+    "opencode",
+    "do what its own settings allow: by default, edit files in its folder and run any shell "
+    "command",
+    _argv,
+    _read_event,
+    _read_log,
+)

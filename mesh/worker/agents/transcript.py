@@ -1,0 +1,156 @@
+"""The agent-independent summary of a run, and the interface of the profiles that produce it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from attrs import define, field, frozen
+
+from mesh.worker.protocols import Fault
+
+#: Of a longer answer, the end is kept.
+ANSWER_CHARACTERS_MAX: Final = 200_000
+REFUSALS_MAX: Final = 20
+
+_LOGIN: Final = re.compile(
+    r"unauthori[sz]ed|authenticat|api[ _-]?key|not logged in|/login|sign in again|auth method",
+    re.IGNORECASE,
+)
+_QUOTA: Final = re.compile(
+    r"quota|usage[ _]limit|rate[ _]limit|too many requests|credit balance|billing", re.IGNORECASE
+)
+_OUTAGE: Final = re.compile(
+    r"overloaded|high demand|unable to connect|connection (?:error|refused|failed)|fetch failed"
+    r"|stream disconnected|error sending request",
+    re.IGNORECASE,
+)
+_STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IGNORECASE)
+
+
+@frozen
+class AgentError:
+    """An error that a coding agent reported, with the model provider's HTTP status if known."""
+
+    message: str
+    status: int | None = None
+
+    @property
+    def fault(self) -> Fault | None:
+        """Classify the error as a login or quota problem by its status or text; else None."""
+        status = self._status
+        if status == 401:
+            return Fault.LOGIN
+        if status in {402, 429} or _QUOTA.search(self.message):
+            return Fault.QUOTA
+        return Fault.LOGIN if status == 403 or _LOGIN.search(self.message) else None
+
+    @property
+    def is_outage(self) -> bool:
+        """Whether this error shows that the model provider is down or unreachable."""
+        return (self._status or 0) >= 500 or _OUTAGE.search(self.message) is not None
+
+    @property
+    def _status(self) -> int | None:
+        match = _STATUS.search(self.message)
+        return self.status or (int(match[1]) if match else None)
+
+
+@define
+class Transcript:
+    """
+    A summary of a coding agent's run so far, built from its JSON events.
+
+    Attributes:
+        answer: The agent's latest message.
+        refusals: The tools that it was not allowed to use.
+        reset_at_s: When its exhausted quota resets, in Unix seconds.
+        retrying: The error of a request that it is silently waiting to repeat.
+        has_ended: Whether it has reported the regular end of its turn.
+        is_fatal: Whether it keeps retrying `error`, which will not go away soon.
+    """
+
+    answer: str = ""
+    session: str | None = None
+    model: str | None = None
+    input_tokens: int | None = None
+    cached_tokens: int | None = None
+    output_tokens: int | None = None
+    cost_usd: float | None = None
+    refusals: list[str] = field(factory=list)
+    error: AgentError | None = None
+    reset_at_s: float | None = None
+    retrying: str | None = None
+    has_ended: bool = False
+    is_fatal: bool = False
+    #: The message or step that was counted last, for agents that repeat its usage.
+    counted: str | None = None
+
+    def set_answer(self, text: str) -> None:
+        self.answer = text[-ANSWER_CHARACTERS_MAX:]
+
+    def record_refusal(self, tool: str) -> None:
+        if tool[:80] not in self.refusals and len(self.refusals) < REFUSALS_MAX:
+            self.refusals.append(tool[:80])
+
+    def add_tokens(self, *, fresh: int, cached: int, output: int) -> None:
+        self.input_tokens = (self.input_tokens or 0) + max(0, fresh)
+        self.cached_tokens = (self.cached_tokens or 0) + cached
+        self.output_tokens = (self.output_tokens or 0) + output
+
+    def reset_tokens(self) -> None:
+        """Clear the token counts summed so far, before the agent's final totals replace them."""
+        self.input_tokens = self.cached_tokens = self.output_tokens = None
+
+
+@frozen
+class Launch:
+    """
+    The settings from which a coding agent's command line is built.
+
+    Attributes:
+        mcp_server: The command that starts this program's MCP server.
+        git_folders: The checkout's git directories, which the agent must write to commit.
+    """
+
+    model: str | None
+    mcp_server: tuple[str, ...]
+    git_folders: tuple[Path, ...] = ()
+
+
+def _ignore(_transcript: Transcript, _line: str) -> None:
+    return
+
+
+@frozen
+class Profile:
+    """
+    How to start one kind of coding agent and parse its output.
+
+    The prompt goes to its standard input.
+
+    Attributes:
+        permissions: What the command line allows, in a sentence for `--dry-run`.
+        read_event: Parses one JSON object from standard output, of any shape.
+        read_log: Parses one line of standard error.
+    """
+
+    name: str
+    permissions: str
+    argv: Callable[[Launch], list[str]]
+    read_event: Callable[[Transcript, Mapping[str, Any]], None]
+    read_log: Callable[[Transcript, str], None] = _ignore
+
+
+def number(document: object, *path: str) -> float | None:
+    """Return the non-negative number at the key *path* in nested JSON objects, or None."""
+    for key in path:
+        document = document.get(key) if isinstance(document, dict) else None
+    return document if isinstance(document, int | float) and 0 <= document < 10**12 else None
+
+
+def count(document: object, *path: str) -> int:
+    """Return the non-negative integer at the key *path* in nested JSON objects, or 0."""
+    return int(number(document, *path) or 0)

@@ -1,0 +1,192 @@
+"""
+The attempt state machine, which decides the outcome of one run of a command. It does no I/O.
+
+    running ──(stop, lost claim, abort, stall)──► terminating ──► exited
+       └──────────────────(the command exits)───────────────────────┘
+
+The first reason to terminate the command decides the outcome. The exit code of a terminated command
+means nothing, because many programs respond to SIGTERM by exiting with 0. Only a command that has
+concluded the attempt itself, for example with `mesh done`, overrides that reason.
+"""
+
+from __future__ import annotations
+
+from typing import Final, assert_never
+
+from attrs import define, evolve, frozen
+
+from mesh.core.workers import ClaimState
+from mesh.worker.protocols import Call, Fault, Outcome, Report
+
+#: How long a command may keep running after it has concluded the attempt itself.
+LINGER_S: Final = 600.0
+#: The end of a failure's text is stored as its reason.
+REASON_CHARACTERS_MAX: Final = 1_000
+
+_SELF_REPORTED: Final = {
+    ClaimState.COMPLETED: Outcome.DONE,
+    ClaimState.DELIVERED: Outcome.DONE,
+    ClaimState.FAILED: Outcome.TASK_FAILED,
+    ClaimState.RELEASED: Outcome.DEFERRED,
+    ClaimState.BLOCKED: Outcome.NEEDS_ANSWER,
+}
+
+
+@frozen
+class Stop:
+    """Event: the worker is shutting down, so the task's command must be terminated."""
+
+
+@frozen
+class ClaimChanged:
+    """Event: the node has reported whether this worker still holds its claim on the task."""
+
+    state: ClaimState
+
+
+@frozen
+class Aborted:
+    """Event: an error or an `Abort` has ended the attempt at the task early, with *report*."""
+
+    report: Report
+
+
+@frozen
+class Output:
+    """Event: the task's command has printed something, which resets its stall timeout."""
+
+
+@frozen
+class Tick:
+    """Event: time has passed, so the timeouts of the task's command must be checked."""
+
+
+@frozen
+class Exited:
+    """Event: the task's command has exited; *report* follows from its exit code and output."""
+
+    report: Report
+    by_signal: bool = False
+
+
+Event = Stop | ClaimChanged | Aborted | Output | Tick | Exited
+
+
+@define
+class Attempt:
+    """
+    The state machine that decides when to terminate a task's command, and with what outcome.
+
+    Times are monotonic seconds.
+    """
+
+    last_output_s: float
+    stall_s: float | None = None
+    claim: ClaimState = ClaimState.HELD
+    #: When the command concluded the attempt itself.
+    _concluded_s: float | None = None
+    _termination: Report | None = None
+    _exit: Report | None = None
+    _was_signalled: bool = False
+
+    @property
+    def must_terminate(self) -> bool:
+        return self._termination is not None
+
+    @property
+    def was_cut_short(self) -> bool:
+        """
+        Whether the task's command was killed or ran out of quota midway, and so failed.
+
+        Its side effects are then unknown.
+        """
+        report = self.report()
+        if self._exit is None or self.claim is not ClaimState.HELD or report.fault is Fault.LOGIN:
+            return False
+        return report.outcome in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED} and (
+            self.must_terminate or self._was_signalled or report.fault is Fault.QUOTA
+        )
+
+    def handle(self, event: Event, now_s: float) -> None:
+        match event:
+            case Stop():
+                self._terminate(Report(Outcome.INTERRUPTED))
+            case ClaimChanged(state):
+                self._claim_changed(state, now_s)
+            case Aborted(report):
+                self._terminate(report)
+            case Output():
+                self.last_output_s = now_s
+            case Tick():
+                self._check_deadlines(now_s)
+            case Exited(report, by_signal):
+                self._exit, self._was_signalled = report, by_signal
+            case _:
+                assert_never(event)
+
+    def report(self) -> Report:
+        """
+        Return the final outcome of this attempt at the task.
+
+        The command must have exited, or never have started.
+        """
+        report = self._termination or self._exit
+        assert report is not None, "the attempt is still running"
+        if self._termination is not None and self._exit is not None:
+            report = evolve(report, records=(*self._exit.records, *report.records))
+        if (outcome := _SELF_REPORTED.get(self.claim)) is not None:
+            text = report.text if report.outcome is outcome is not Outcome.NEEDS_ANSWER else ""
+            return evolve(report, outcome=outcome, text=text, fault=None)
+        if self.claim.is_lost and not (
+            report.outcome is Outcome.DONE and self.claim.accepts("done")
+        ):
+            return Report(Outcome.LOST, records=report.records)
+        return report
+
+    def _claim_changed(self, state: ClaimState, now_s: float) -> None:
+        if self.claim is not ClaimState.HELD:
+            return
+        self.claim = state
+        if state.is_lost:
+            self._terminate(Report(Outcome.LOST))
+        elif state is not ClaimState.HELD:
+            self._concluded_s = now_s
+
+    def _check_deadlines(self, now_s: float) -> None:
+        if self._concluded_s is not None and now_s - self._concluded_s > LINGER_S:
+            self._terminate(Report(Outcome.INTERRUPTED))
+        elif self.stall_s is not None and now_s - self.last_output_s > self.stall_s:
+            reason = f"stalled: no output for {self.stall_s:g} s"
+            self._terminate(Report(Outcome.TASK_FAILED, reason))
+
+    def _terminate(self, report: Report) -> None:
+        if self._termination is None and self._exit is None:
+            self._termination = report
+
+
+def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call | None:
+    """
+    Return the node operation, such as `done` or `fail`, that reports a task's outcome.
+
+    Returns None if the claim on the task was lost. *folder* is where `done` looks for the commit.
+    *has_run* is whether the task's command was started.
+    """
+    match report.outcome:
+        case Outcome.DONE:
+            arguments = {"result": report.text or None, "folder": folder, **report.done_arguments}
+            return Call("done", {"node": task, **arguments})
+        case Outcome.TASK_FAILED:
+            reason = report.text[-REASON_CHARACTERS_MAX:] or None
+            return Call("fail", {"node": task, "reason": reason})
+        case Outcome.NEEDS_ANSWER if report.text:
+            return Call("ask", {"node": task, "text": report.text})
+        case Outcome.DEFERRED if report.retry_after_s:
+            return Call("release", {"node": task, "later": f"{report.retry_after_s}s"})
+        case Outcome.INTERRUPTED if has_run:
+            return Call("worker_abandon", {"node": task})
+        case Outcome.INTERRUPTED | Outcome.DEFERRED | Outcome.WORKER_FAILED | Outcome.NEEDS_ANSWER:
+            return Call("release", {"node": task})
+        case Outcome.LOST:
+            return None
+        case _:
+            assert_never(report.outcome)

@@ -1,0 +1,128 @@
+"""
+The circuit breaker: it keeps a broken worker from failing the whole backlog. It does no I/O.
+
+The breaker opens when the driver blames the worker, or when different tasks fail in a row in the
+same way. While it is open, one job at a time probes with a task, after a growing pause. It closes
+when a probe succeeds or fails differently.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from attrs import define, evolve, field
+
+from mesh.core.workers import FREE_RELEASES_MAX
+from mesh.worker.protocols import Outcome, Report
+
+#: Different tasks that must fail alike, in a row, to open the breaker.
+STREAK_TASKS: Final = 3
+#: The pause before the first probe. It doubles with each failed one.
+PAUSE_S_MIN: Final = 1.0
+PAUSE_S_MAX: Final = 600.0
+#: The longest pause with `--until-empty`, which has to finish even if every task is bad.
+BATCH_PAUSE_S_MAX: Final = 10.0
+#: A later reset time is treated as this far away: a week.
+RESET_S_MAX: Final = 604_800.0
+#: Tasks that probes remember having tried.
+_SUSPECTS_MAX: Final = 256
+#: Numbers, times and ids: they differ between two occurrences of the same error.
+_VARIABLE: Final = re.compile(r"[\w-]*\d[\w-]*")
+_SIGNATURE_CHARACTERS: Final = 300
+
+
+def signature(reason: str) -> str:
+    """
+    Return a fingerprint of a failure's *reason*, to recognize the same error in other tasks.
+
+    It is the text before the first colon and the last line, in which numbers and ids are masked.
+    """
+    label, _, output = reason.strip().partition(": ")
+    last_line = output.rpartition("\n")[2][-_SIGNATURE_CHARACTERS:]
+    return f"{label[:_SIGNATURE_CHARACTERS]}: {_VARIABLE.sub('#', last_line)}"
+
+
+@define
+class Breaker:
+    """
+    A circuit breaker that pauses a worker when failures seem to be its own fault.
+
+    The worker's job threads share it. Times are Unix seconds.
+
+    Attributes:
+        cause: The failure report that opened it; None while it is closed.
+        suspects: The tasks of the current streak of failures. Probes prefer other tasks.
+    """
+
+    pause_s_max: float = PAUSE_S_MAX
+    cause: Report | None = None
+    resume_at_s: float = 0.0
+    suspects: list[str] = field(factory=list)
+    _signature: str = ""
+    _pause_s: float = 0.0
+    _prober: str | None = None
+
+    def admits(self, job: str, now_s: float) -> bool:
+        """
+        Whether the circuit breaker lets the worker thread *job* start a task.
+
+        While it is open after failures, only the first thread to ask after the pause may, to test
+        whether the problem is over.
+        """
+        if self.cause is None:
+            return True
+        if now_s >= self.resume_at_s and self._prober is None:
+            self._prober = job
+        return self._prober == job
+
+    def record(self, job: str, task: str, report: Report, *, releases: int, now_s: float) -> Report:
+        """
+        Update the circuit breaker with a task's outcome, and return the report to submit.
+
+        The outcome becomes WORKER_FAILED if the worker, not the task, seems at fault. *releases* is
+        the number of times that the task has been released before.
+        """
+        is_probe = self._prober == job
+        if is_probe:
+            self._prober = None
+        if report.outcome is Outcome.DONE and (is_probe or not self._has_known_fault()):
+            self._close()
+        if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
+            return report
+        if report.outcome is Outcome.TASK_FAILED and signature(report.text) != self._signature:
+            if not is_probe and self._has_known_fault():
+                return report
+            self._close()
+        self._signature = signature(report.text)
+        if task not in self.suspects:
+            self.suspects = [*self.suspects[1 - _SUSPECTS_MAX :], task]
+        is_closed = self.cause is None
+        if (
+            is_closed
+            and report.outcome is Outcome.TASK_FAILED
+            and len(self.suspects) < STREAK_TASKS
+        ):
+            return report
+        self._open(report, now_s, backs_off=is_closed or is_probe)
+        is_excused = report.fault is not None or releases < FREE_RELEASES_MAX
+        return evolve(report, outcome=Outcome.WORKER_FAILED if is_excused else Outcome.TASK_FAILED)
+
+    def _has_known_fault(self) -> bool:
+        """
+        Whether the circuit breaker was opened by a coding agent's quota or login error.
+
+        Attempts that began before that error do not show whether it has ended.
+        """
+        return self.cause is not None and self.cause.fault is not None
+
+    def _open(self, cause: Report, now_s: float, *, backs_off: bool) -> None:
+        if backs_off:
+            self._pause_s = min(max(2 * self._pause_s, PAUSE_S_MIN), self.pause_s_max)
+        reset_at_s = min(cause.reset_at_s or 0.0, now_s + RESET_S_MAX)
+        self.cause = cause
+        self.resume_at_s = max(self.resume_at_s, now_s + self._pause_s, reset_at_s)
+
+    def _close(self) -> None:
+        self.cause, self._prober, self._signature, self.suspects = None, None, "", []
+        self._pause_s = self.resume_at_s = 0.0

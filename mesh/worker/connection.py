@@ -1,0 +1,108 @@
+"""A worker's connection to its node, which outlasts restarts, overload and a full disk."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from attrs import frozen
+
+from mesh.api.socket import client
+from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable
+from mesh.core.sessions import Process
+from mesh.operations.specs import OPERATIONS
+from mesh.storage.home import Home
+from mesh.worker import legacy_node
+
+#: The pause between two tries doubles from the first value to the second.
+_RETRY_S_MIN: Final = 0.1
+_RETRY_S_MAX: Final = 2.0
+#: An outage is reported once it has lasted this long.
+_NOTICE_S: Final = 5.0
+
+
+class NodeDown(Unavailable):
+    """The local node is not running: nothing listens on its Unix socket."""
+
+
+def is_transient(error: MeshError) -> bool:
+    """Whether *error* means that the node is down, busy or out of disk, so a retry may succeed."""
+    return error.retryable or error.code == StorageError.code
+
+
+@frozen
+class Connection:
+    """
+    A worker's connection to the local node, which retries while the node is down or busy.
+
+    It implements `protocols.Client`.
+    """
+
+    home: Home
+    process: Process
+    session: str
+    stopping: threading.Event
+    echo: Callable[[str], None]
+    #: Prints a message on standard error, once.
+    note: Callable[[str], None]
+
+    def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
+        return self.retry(lambda: self.call_once(operation, arguments), until=self.stopping.is_set)
+
+    def retry(self, action: Callable[[], Any], *, until: Callable[[], bool]) -> Any:
+        """
+        Retry *action* with backoff while the node is down or busy, and return its result.
+
+        Once *until* returns true, the last error is raised instead.
+        """
+        pause_s, notice_at_s = _RETRY_S_MIN, time.monotonic() + _NOTICE_S
+        while True:
+            try:
+                return action()
+            except MeshError as error:
+                if not is_transient(error) or until():
+                    raise
+                if time.monotonic() > notice_at_s and pause_s >= _RETRY_S_MAX:
+                    self.note(f"waiting for the node: {error.message}")
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, _RETRY_S_MAX)
+
+    def call_once(
+        self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
+    ) -> Any:
+        """Call *operation* on the node without retrying. Raises MeshError if it fails."""
+        try:
+            return self._send(operation, arguments, timeout_s)
+        except MeshError as error:
+            substitute = legacy_node.SUBSTITUTES.get(operation)
+            if substitute is None or error.code != NotFound.code:
+                raise
+            return substitute(self.call_once, arguments)
+
+    def request_arguments(self, operation: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
+        """Return an operation's *arguments* without None values and with the caller's identity."""
+        sent = {name: value for name, value in arguments.items() if value is not None}
+        spec = OPERATIONS.get(operation)
+        if spec is not None and any(argument.name == "process" for argument in spec.arguments):
+            sent["process"] = self.process.text()
+        return {**sent, "session": self.session}
+
+    def _send(self, operation: str, arguments: Mapping[str, Any], timeout_s: float | None) -> Any:
+        # The node ends a long poll when its caller goes away, but only if the call is streamed.
+        is_long_poll = operation in OPERATIONS and OPERATIONS[operation].is_long_poll
+        try:
+            path = self.home.find_socket()
+            if path is not None:
+                return client.call(
+                    path,
+                    operation,
+                    self.request_arguments(operation, arguments),
+                    timeout_s=timeout_s,
+                    on_item=(lambda _: None) if is_long_poll else None,
+                    warn=self.note,
+                )
+        except client.NotRunning:
+            pass
+        raise NodeDown("the node is not running", hint="start it: mesh up")

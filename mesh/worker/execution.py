@@ -1,0 +1,292 @@
+"""
+Executing one attempt: the I/O around the state machine in `mesh.worker.attempt`.
+
+The calling thread reads the command's output and never waits for the node. One helper thread polls
+the claim and reports progress, and another one makes checkpoints.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import closing, suppress
+from queue import SimpleQueue
+from typing import Any, Final
+
+from attrs import define, evolve, field, frozen
+
+from mesh.core.errors import MeshError
+from mesh.core.workers import ClaimState
+from mesh.observe.masking import MaskedStream, Masker
+from mesh.storage.attempt_logs import LogWriter, log_path
+from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
+from mesh.worker.connection import Connection, is_transient
+from mesh.worker.process import SupervisedProcess
+from mesh.worker.protocols import (
+    Abort,
+    Assignment,
+    Checkout,
+    Command,
+    Driver,
+    Outcome,
+    Report,
+    Run,
+    Stream,
+    Workspace,
+)
+from mesh.worker.watchdog import Watchdog
+
+#: How often the claim is checked while a command runs.
+STATUS_S: Final = 1.0
+#: Progress is reported at most this often. Only the latest report is sent.
+PROGRESS_S: Final = 2.0
+#: The time between checkpoints doubles from the first value to the second.
+CHECKPOINT_S_MIN: Final = 5.0
+CHECKPOINT_S: Final = 30.0
+#: Calls that must not hold up an attempt give up after this time.
+_CALL_S_MAX: Final = 5.0
+#: A service manager signals the worker and its commands at once. The worker waits this long for its
+#: own signal before it believes an exit code.
+_SIGNAL_DELAY_S: Final = 0.02
+_NOTE_CHARACTERS_MAX: Final = 500
+_VARIABLE_CHARACTERS_MAX: Final = 4_096
+#: `40%` or `progress: 40 % reading`, at the start of a line.
+_PROGRESS: Final = re.compile(
+    r"(?:^|\r)[ \t]*(?:progress:?[ \t]+)?(100|0?\d?\d) ?%[ \t]*([^\r\n]*)",
+    re.IGNORECASE | re.MULTILINE,
+)
+
+
+@frozen
+class Toolkit:
+    """
+    The objects that a worker uses for every task.
+
+    *driver* chooses the command, *workspace* provides its directory, and *watchdog* kills it if the
+    worker dies. *environment* has extra variables for every command.
+    """
+
+    driver: Driver
+    workspace: Workspace
+    environment: Mapping[str, str] = field(factory=dict)
+    watchdog: Watchdog = field(factory=Watchdog)
+
+
+@define(eq=False)
+class Execution:
+    """
+    Runs one attempt at a task: prepares its directory, supervises its command, and reports.
+
+    Secrets in the report are masked.
+    """
+
+    toolkit: Toolkit
+    connection: Connection
+    assignment: Assignment
+    #: Whether the command was started.
+    has_run: bool = False
+    _attempt: Attempt = field(factory=lambda: Attempt(time.monotonic()))
+    _masker: Masker = field(factory=lambda: Masker(os.environ))
+    #: Events from the helper threads.
+    _events: SimpleQueue[Event] = field(factory=SimpleQueue)
+    _ended: threading.Event = field(factory=threading.Event)
+    _progress: dict[str, Any] | None = None
+    _progress_sent: dict[str, Any] | None = None
+
+    def run(self) -> Report:
+        """Run the task's command and return its outcome; any exception becomes a failure report."""
+        checkout = None
+        threading.Thread(target=self._poll_claim, daemon=True).start()
+        try:
+            checkout = self.toolkit.workspace.prepare(self.assignment)
+            self._supervise(self.toolkit.driver.start(self.assignment, checkout), checkout)
+        except Exception as error:  # noqa: BLE001 - see above
+            self._handle(Aborted(self._explain(error)))
+        finally:
+            self._ended.set()
+        self._send_progress()
+        self._check_claim(finished=True)
+        self._take_events()
+        report = self._masked(self._attempt.report())
+        if checkout is None:
+            return report
+        try:
+            return self._masked(checkout.finish(report))
+        except Exception as error:  # noqa: BLE001 - see above
+            if report.outcome is not Outcome.DONE and not isinstance(error, Abort):
+                return report
+            failure = self._masked(self._explain(error))
+            return evolve(failure, records=(*report.records, *failure.records))
+
+    @property
+    def was_cut_short(self) -> bool:
+        return self._attempt.was_cut_short
+
+    def _masked(self, report: Report) -> Report:
+        return evolve(report, text=self._masker.mask(report.text))
+
+    def _explain(self, error: Exception) -> Report:
+        match error:
+            case Abort():
+                return error.report
+            case MeshError() if is_transient(error) and self.connection.stopping.is_set():
+                return Report(Outcome.INTERRUPTED)
+            case MeshError():
+                return Report(Outcome.TASK_FAILED, error.message)
+            case OSError():
+                # A missing program, a full disk, or too many processes or open files.
+                subject = f"{error.filename}: " if error.filename else ""
+                return Report(Outcome.WORKER_FAILED, f"{subject}{error.strerror or error}")
+            case _:
+                return Report(Outcome.TASK_FAILED, f"{type(error).__name__}: {error}")
+
+    def _handle(self, event: Event) -> None:
+        self._attempt.handle(event, time.monotonic())
+
+    def _take_events(self) -> None:
+        while not self._events.empty():
+            self._handle(self._events.get())
+
+    def _should_terminate(self) -> bool:
+        self._take_events()
+        self._handle(Stop() if self.connection.stopping.is_set() else Tick())
+        return self._attempt.must_terminate
+
+    # -- the command ----------------------------------------------------------------------------
+
+    def _supervise(self, run: Run, checkout: Checkout) -> None:
+        if self._should_terminate():
+            return
+        command, assignment = run.command, self.assignment
+        environment = self._environment(command, checkout)
+        self._masker = Masker(environment)
+        self._attempt.stall_s = command.stall_s
+        self._handle(Output())
+        streams = {name: MaskedStream(self._masker) for name in ("stdout", "stderr")}
+        path = log_path(self.connection.home.path, assignment.task["id"], assignment.attempt)
+        with closing(LogWriter(path)) as log:
+
+            def on_output(stream: Stream, text: str) -> None:
+                if text:
+                    masked = streams[stream].feed(text)
+                    log.write(masked)
+                    if stream == "stdout":
+                        self._note_progress(masked)
+                    self._handle(Output())
+                try:
+                    run.feed(stream, text)
+                except Exception as error:  # noqa: BLE001 - the command has to be ended first
+                    self._handle(Aborted(self._explain(error)))
+
+            exit_code = self._run_command(command, checkout, environment, on_output)
+            last_line = streams["stdout"].flush()
+            self._note_progress(last_line)
+            log.write(last_line + streams["stderr"].flush())
+        self._handle(Exited(run.finish(exit_code), by_signal=exit_code < 0))
+
+    def _run_command(
+        self,
+        command: Command,
+        checkout: Checkout,
+        environment: Mapping[str, str],
+        on_output: Callable[[Stream, str], None],
+    ) -> int:
+        session, watchdog = self.connection.session, self.toolkit.watchdog
+        checkpoints = threading.Thread(target=self._make_checkpoints, args=(checkout,), daemon=True)
+        watchdog.guard(session)
+        process = SupervisedProcess(
+            command.argv,
+            folder=checkout.folder,
+            environment=environment,
+            marker=session,
+            stdin=command.stdin,
+            on_output=on_output,
+        )
+        self.has_run = True
+        try:
+            watchdog.guard(session, process.leader)
+            checkpoints.start()
+            while not process.wait() and not self._should_terminate():
+                on_output("stdout", "")
+            if self.connection.stopping.wait(_SIGNAL_DELAY_S):
+                self._handle(Stop())
+        finally:
+            exit_code = process.terminate()
+            self._ended.set()
+            watchdog.guard(session)
+            if checkpoints.is_alive():
+                checkpoints.join()
+        return exit_code
+
+    def _environment(self, command: Command, checkout: Checkout) -> dict[str, str]:
+        task: Mapping[str, Any] = self.assignment.task
+        title = task["title"][:_VARIABLE_CHARACTERS_MAX].replace("\0", " ")
+        encoding = sys.getfilesystemencoding()
+        variables: dict[str, str | None] = {
+            **os.environ,
+            **self.toolkit.environment,
+            "MESH_HOME": str(self.connection.home.path),
+            "MESH_SESSION": self.connection.session,
+            "MESH_TASK_ID": task["id"],
+            "MESH_TASK_SHORT": task["short"],
+            "MESH_TASK_TITLE": title.encode(encoding, "replace").decode(encoding),
+            "MESH_TASK_PRIORITY": "" if task["priority"] is None else str(task["priority"]),
+            "MESH_TASK_ATTEMPT": str(self.assignment.attempt),
+            "MESH_TASK_TOKEN": task["claim"]["token"],
+            **checkout.environment,
+            **command.environment,
+        }
+        return {name: value for name, value in variables.items() if value is not None}
+
+    def _note_progress(self, lines: str) -> None:
+        if "%" in lines and (reports := _PROGRESS.findall(lines)):
+            percent, note = reports[-1]
+            note = note.strip()[:_NOTE_CHARACTERS_MAX]
+            self._progress = {"percent": int(percent), "note": note or None}
+
+    # -- helper threads -------------------------------------------------------------------------
+
+    def _poll_claim(self) -> None:
+        progress_at_s = 0.0
+        while not self._ended.wait(STATUS_S):
+            self._check_claim(finished=False)
+            if time.monotonic() >= progress_at_s and self._send_progress():
+                progress_at_s = time.monotonic() + PROGRESS_S
+
+    def _check_claim(self, *, finished: bool) -> None:
+        """
+        Ask the node whether this worker still holds its claim on the task; queue the reply.
+
+        Does nothing while the node is unreachable.
+        """
+        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        arguments = {"node": task, "attempt": attempt, "finished": finished}
+        with suppress(MeshError):
+            status = self.connection.call_once("worker_status", arguments, timeout_s=_CALL_S_MAX)
+            self._events.put(ClaimChanged(ClaimState(status["state"])))
+
+    def _send_progress(self) -> bool:
+        progress = self._progress
+        if progress is None or progress == self._progress_sent:
+            return False
+        self._progress_sent = progress
+        with suppress(MeshError):
+            arguments = {"node": self.assignment.task["id"], **progress}
+            self.connection.call_once("progress", arguments, timeout_s=_CALL_S_MAX)
+        return True
+
+    def _make_checkpoints(self, checkout: Checkout) -> None:
+        period_s = min(CHECKPOINT_S_MIN, CHECKPOINT_S)
+        while not self._ended.wait(period_s):
+            period_s = min(2 * period_s, CHECKPOINT_S)
+            try:
+                checkout.checkpoint()
+            except Abort as abort:
+                self._events.put(Aborted(abort.report))
+            except Exception as error:  # noqa: BLE001 - the next checkpoint may succeed
+                reason = self._masked(self._explain(error)).text
+                self.connection.note(f"{self.assignment.task['short']}: no checkpoint: {reason}")

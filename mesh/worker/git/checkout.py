@@ -1,0 +1,163 @@
+"""One attempt in a task's worktree: its checkpoints, and the commit that ends it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from mesh.core.errors import MeshError
+from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker.git import evidence, local_files
+from mesh.worker.git.process import GitError, valid_unicode
+from mesh.worker.git.remote import Remote
+from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
+from mesh.worker.git.worktree import unresolved_files
+from mesh.worker.protocols import Assignment, Call, Outcome, Report
+
+#: `WORKED/TASK` is the commit that this clone last recorded on a task.
+WORKED: Final = "refs/mesh/worked"
+#: `UNPUBLISHED/VIA/BRANCH` is a commit that still has to be published.
+UNPUBLISHED: Final = "refs/mesh/unpublished"
+_NOTES_CHARACTERS_MAX: Final = 3_000
+
+
+@define
+class GitCheckout:
+    """
+    The git worktree in which one attempt at a task runs; implements `Checkout`.
+
+    Attributes:
+        base: The commit against which the task's change is diffed.
+        briefing: Notes on the worktree's state, for the agent's prompt.
+        conflicts: The files that had conflicts when the attempt started.
+        resources: Holds the task's lock until the attempt has finished.
+    """
+
+    assignment: Assignment
+    branch: TaskBranch
+    base: str
+    identity: str | None
+    remote: Remote | None
+    briefing: str
+    conflicts: list[str]
+    resources: ExitStack = field(factory=ExitStack)
+    _mutex: threading.Lock = field(factory=threading.Lock)
+    _is_finished: bool = False
+    #: The branch's tip and the tree at the last checkpoint.
+    _saved: tuple[str | None, str] | None = None
+    _reported: str = ""
+
+    @property
+    def folder(self) -> Path:
+        return self.branch.worktree.folder
+
+    @property
+    def environment(self) -> Mapping[str, str]:
+        return {
+            "MESH_TASK_BRANCH": self.branch.name,
+            "MESH_TASK_BASE": self.base,
+            "MESH_TASK_CONFLICTS": valid_unicode("\n".join(self.conflicts[:ITEMS_MAX])),
+            "GIT_CEILING_DIRECTORIES": str(self.folder.parent),
+            **local_files.environment(self.branch.worktree),
+        }
+
+    def checkpoint(self) -> None:
+        """Upload a snapshot commit of the worktree, so another machine can resume the task."""
+        with self._mutex:
+            if self.remote is None or self._is_finished:
+                return
+            try:
+                commit = self.branch.snapshot()
+                state = (
+                    self.branch.tip(),
+                    self.branch.repository.git("rev-parse", f"{commit}^{{tree}}"),
+                )
+                if state == self._saved or commit == self.base:
+                    return
+                self.remote.publish(self.assignment.client, self._task, self.branch.name, commit)
+                self.assignment.client.call("change_record", self._record(commit, ""))
+                self._saved = state
+            except MeshError as error:
+                self._report("no checkpoint", error)
+
+    def finish(self, report: Report) -> Report:
+        with self._mutex, self.resources:
+            self._is_finished = True
+            try:
+                return self._finish(report)
+            except (GitError, OSError) as error:
+                # The next attempt on this machine commits what is in the folder.
+                text = f"the work could not be committed and stays in {self.folder}: {error}"
+                outcome = (
+                    Outcome.WORKER_FAILED if report.outcome is Outcome.DONE else report.outcome
+                )
+                return evolve(report, outcome=outcome, text=text)
+
+    def _finish(self, report: Report) -> Report:
+        branch, repository = self.branch, self.branch.repository
+        commit = branch.commit()
+        branch.close()
+        common = repository.git.run("merge-base", self.base, commit).output.strip() or self.base
+        files = repository.changed_files(common, commit)
+        if report.outcome is Outcome.DONE:
+            if unresolved := unresolved_files(repository, common, commit):
+                text = f"conflict markers are left in {name_files(unresolved)}"
+                report = evolve(report, outcome=Outcome.TASK_FAILED, text=text)
+            elif branch.stranded:
+                text = f"work on the branch {branch.stranded} conflicts with the task's branch"
+                report = evolve(report, outcome=Outcome.TASK_FAILED, text=text)
+            elif not files:
+                branch.notes.append("No changes.")
+        if self.remote is not None and commit != self.base:
+            self._publish(self.remote, commit)
+            if report.outcome is Outcome.DONE and files:
+                evidence.attach_patch(
+                    repository, self.assignment.client, self._task, common, commit
+                )
+        notes = "\n".join(branch.notes)
+        for note in branch.notes:
+            self.assignment.client.echo(f"{self.assignment.task['short']}: {note}")
+        record = Call("change_record", {**self._record(commit, notes), "base": common})
+        if report.outcome is Outcome.DONE:
+            report = evolve(report, text="\n\n".join(filter(None, (report.text.rstrip(), notes))))
+        listed = [valid_unicode(name) for name in files] if len(files) <= ITEMS_MAX else None
+        return evolve(
+            report,
+            done_arguments={**report.done_arguments, "commit": commit, "files": listed},
+            # After a takeover the record belongs to the new attempt.
+            records=report.records if report.outcome is Outcome.LOST else (*report.records, record),
+        )
+
+    def _publish(self, remote: Remote, commit: str) -> None:
+        """Send the task's *commit* to *remote*; if that fails, mark it to be sent later."""
+        repository = self.branch.repository
+        pending = f"{UNPUBLISHED}/{remote.via}/{self.branch.name}"
+        try:
+            remote.publish(self.assignment.client, self._task, self.branch.name, commit)
+        except MeshError as error:
+            repository.set_reference(pending, commit)
+            self._report("not published yet", error)
+
+    def _record(self, commit: str, notes: str) -> dict[str, Any]:
+        """
+        Return the arguments of the operation that records *commit* on the task.
+
+        A local git ref also notes that this clone made the commit.
+        """
+        self.branch.repository.set_reference(f"{WORKED}/{self._task[:ID_CHARACTERS]}", commit)
+        change = {"repository": self.identity, "base": self.base, "commit": commit}
+        return {"node": self._task, **change, "notes": notes[:_NOTES_CHARACTERS_MAX] or None}
+
+    @property
+    def _task(self) -> str:
+        return self.assignment.task["id"]
+
+    def _report(self, what: str, error: MeshError) -> None:
+        if self._reported != what:
+            self._reported = what
+            self.assignment.client.echo(f"{self.assignment.task['short']}: {what}: {error.message}")

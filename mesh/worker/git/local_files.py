@@ -1,0 +1,129 @@
+"""
+Uncommitted settings of coding agents, copied into a worktree for the duration of an attempt.
+
+Without them an agent would run without its hooks and permissions. They may contain secrets, so the
+copies are hidden from git: untracked ones by an ignore file, tracked ones by `skip-worktree`.
+"""
+
+from __future__ import annotations
+
+import filecmp
+import json
+import os
+import re
+import shutil
+from pathlib import Path
+from typing import Final
+
+from mesh.worker.git.process import MECHANICAL
+from mesh.worker.git.worktree import Worktree
+
+#: `git config --add mesh.copy PATH` names further files.
+SETTINGS: Final = (
+    ".claude/settings.json",
+    ".claude/settings.local.json",
+    ".codex/config.toml",
+    ".codex/hooks.json",
+    ".cursor/hooks.json",
+    ".cursor/mcp.json",
+    ".cursor/rules/mesh.mdc",
+    ".gemini/settings.json",
+    ".mcp.json",
+    ".opencode/plugins/mesh.js",
+    "opencode.json",
+    "AGENTS.md",
+    "CLAUDE.md",
+    "CLAUDE.local.md",
+    "GEMINI.md",
+)
+_MANIFEST: Final = "mesh-copies.json"
+_IGNORE: Final = "mesh-ignore"
+_ORIGINALS: Final = "mesh-originals"
+
+
+def copy_in(worktree: Worktree) -> None:
+    """Copy the user's uncommitted agent settings and `mesh.copy` files into a task's worktree."""
+    top, directory = worktree.repository.top, worktree.git_directory()
+    assert directory is not None
+    names = [
+        name
+        for name in (*SETTINGS, *worktree.repository.setting("mesh.copy"))
+        if (top / name).is_file() and _is_inside(worktree.folder, name)
+    ]
+    if not names:
+        return
+    git = worktree.repository.git
+    in_checkout = git.paths("ls-files", "--", *names)
+    untracked = [n for n in names if n not in in_checkout and not (worktree.folder / n).exists()]
+    # Tasks do edit tracked instructions, so those stay as they were committed.
+    edited = git.paths("diff", "--name-only", "HEAD", "--", *names)
+    tracked = [n for n in edited if not n.endswith(".md") and (worktree.folder / n).is_file()]
+    untracked += [n for n in edited if not (worktree.folder / n).exists()]
+    (directory / _MANIFEST).write_text(json.dumps({"untracked": untracked, "tracked": tracked}))
+    patterns = "".join("/" + re.sub(r"([*?\[\\ ])", r"\\\1", name) + "\n" for name in untracked)
+    (directory / _IGNORE).write_bytes(_user_ignores(worktree) + b"\n" + os.fsencode(patterns))
+    if tracked:
+        worktree.git.run("update-index", "--skip-worktree", "--", *tracked)
+    for name in (*untracked, *tracked):
+        for copy in (directory / _ORIGINALS / name, worktree.folder / name):
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(top / name, copy)
+
+
+def environment(worktree: Worktree) -> dict[str, str]:
+    """
+    Return environment variables that make git ignore the files that `copy_in` added.
+
+    Those files are copies from the user's checkout and may contain secrets, so they must not be
+    committed. The variables also apply to the agent's own git commands.
+    """
+    directory = worktree.git_directory()
+    if directory is None or not (directory / _IGNORE).exists():
+        return {}
+    # This is how `git -c` passes settings on. Some agents drop variables named like *KEY*, which
+    # rules out GIT_CONFIG_KEY_0.
+    setting = f"core.excludesFile={directory / _IGNORE}".replace("'", "'\\''")
+    inherited = os.environ.get("GIT_CONFIG_PARAMETERS", "")
+    return {"GIT_CONFIG_PARAMETERS": f"{inherited} '{setting}'".strip()}
+
+
+def remove_copies(worktree: Worktree) -> list[Path]:
+    """
+    Remove the local files that `copy_in` copied into *worktree*.
+
+    Copies that were edited are moved next to the worktree, and their new paths are returned.
+    """
+    directory = worktree.git_directory()
+    if directory is None or not (directory / _MANIFEST).exists():
+        return []
+    copies: dict[str, list[str]] = json.loads((directory / _MANIFEST).read_text() or "{}")
+    tracked, edited = copies.get("tracked", []), []
+    for name in (*copies.get("untracked", []), *tracked):
+        copy, original = worktree.folder / name, directory / _ORIGINALS / name
+        if not copy.is_file() or not original.exists() or not _is_inside(worktree.folder, name):
+            continue
+        if filecmp.cmp(copy, original, shallow=False):
+            copy.unlink()
+        else:
+            kept = worktree.folder.with_name(f"{worktree.folder.name}.settings") / name
+            kept.parent.mkdir(parents=True, exist_ok=True)
+            edited.append(copy.replace(kept))
+    if tracked:
+        worktree.git.run("update-index", "--no-skip-worktree", "--", *tracked)
+        worktree.git.run(*MECHANICAL, "checkout", "--", *tracked)
+    (directory / _MANIFEST).unlink()
+    (directory / _IGNORE).unlink(missing_ok=True)
+    shutil.rmtree(directory / _ORIGINALS, ignore_errors=True)
+    return edited
+
+
+def _is_inside(folder: Path, name: str) -> bool:
+    """Whether *name* is a relative path inside *folder* that passes through no symbolic link."""
+    return not Path(name).is_absolute() and (folder / name).resolve() == folder / name
+
+
+def _user_ignores(worktree: Worktree) -> bytes:
+    configured = worktree.git.run("config", "--type=path", "core.excludesFile").output.strip()
+    settings = os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config"
+    path = Path(configured) if configured else Path(settings) / "git" / "ignore"
+    return path.read_bytes() if path.is_file() else b""

@@ -1,0 +1,132 @@
+"""Running the `git` program."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from attrs import evolve, field, frozen
+
+from mesh.core.errors import LocalError, Precondition, Unavailable
+from mesh.observe.process_tree import WORKER_MARKER
+from mesh.worker.programs import GIT
+
+#: Time limit for a command that may use the network.
+NETWORK_S_MAX: Final = 120.0
+#: Options for mechanical steps, whose outcome must not depend on the user's hooks and settings.
+MECHANICAL: Final = (
+    *("-c", "core.hooksPath=/dev/null"),
+    *("-c", "rerere.enabled=false"),
+    *("-c", "submodule.recurse=false"),
+    *("-c", "maintenance.auto=false"),
+)
+#: Variables that would point git at another repository, as they do inside a hook.
+REDIRECTING: Final = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
+_COMMIT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
+_ERROR_CHARACTERS_MAX: Final = 600
+
+
+class GitError(Precondition):
+    """A git command failed."""
+
+
+def is_commit_id(text: object) -> bool:
+    """Whether *text* is a full git object id, which git cannot take for an option or expression."""
+    return isinstance(text, str) and _COMMIT_ID.fullmatch(text) is not None
+
+
+@frozen
+class Result:
+    """The exit code and output of a git command."""
+
+    code: int
+    output: str
+    errors: str
+
+    @property
+    def reason(self) -> str:
+        """Git's error output as one line, without its hints."""
+        lines = [line.strip() for line in self.errors.splitlines() if not line.startswith("hint:")]
+        return " ".join(filter(None, lines))[:_ERROR_CHARACTERS_MAX] or f"exit code {self.code}"
+
+
+@frozen
+class Git:
+    """Runs git in one folder, without prompts and with messages in English."""
+
+    folder: Path
+    environment: Mapping[str, str] = field(factory=dict)
+
+    def __call__(self, *arguments: str, stdin: str = "") -> str:
+        """
+        Run git with *arguments*; return its output without the final newline, or raise.
+
+        Raises GitError if git exits with an error.
+        """
+        result = self.run(*arguments, stdin=stdin)
+        if result.code:
+            name = next(word for word in arguments if word != "-c" and "=" not in word)
+            raise GitError(f"git {name} failed in {self.folder}: {result.reason}")
+        return result.output.removesuffix("\n")
+
+    def succeeds(self, *arguments: str) -> bool:
+        return self.run(*arguments).code == 0
+
+    def paths(self, command: str, *arguments: str) -> list[str]:
+        """Run the git subcommand *command* with `-z`, and return the file names that it lists."""
+        return [path for path in self(command, "-z", *arguments).split("\0") if path]
+
+    def inside(self, worktree: Path) -> Git:
+        """
+        Return a runner for git commands in the linked *worktree*.
+
+        If the worktree is damaged, they fail instead of acting on the enclosing repository.
+        """
+        return Git(worktree, {**self.environment, "GIT_CEILING_DIRECTORIES": str(worktree.parent)})
+
+    def using(self, **variables: str) -> Git:
+        return evolve(self, environment={**self.environment, **variables})
+
+    def run(self, *arguments: str, stdin: str = "", timeout_s: float | None = None) -> Result:
+        """
+        Run git with *arguments*, and return its exit code and output even if it failed.
+
+        Raises Unavailable after *timeout_s*.
+        """
+        inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+        # Git finishes its step if the worker is killed: killing it too would leave lock files.
+        inherited.pop(WORKER_MARKER, None)
+        try:
+            # In a session of its own, git cannot prompt, and Ctrl-C does not cut a step short.
+            process = subprocess.Popen(  # noqa: S603 - callers validate what comes from tasks
+                (GIT, "-C", str(self.folder), *arguments),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                env={**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment},
+                start_new_session=True,
+            )
+        except FileNotFoundError:
+            raise LocalError("git is not installed", hint="install git 2.31 or later") from None
+        with process:
+            try:
+                output, errors = process.communicate(os.fsencode(stdin), timeout_s)
+            except BaseException as error:
+                # After SIGTERM git removes its lock files.
+                with suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGTERM)
+                if isinstance(error, subprocess.TimeoutExpired):
+                    raise Unavailable(f"git did not finish within {timeout_s:g} s") from None
+                raise
+        return Result(process.returncode, os.fsdecode(output), errors.decode(errors="replace"))
+
+
+def valid_unicode(text: str) -> str:
+    """Replace undecodable bytes in git's output, since file names can contain any bytes."""
+    return os.fsencode(text).decode(errors="replace")

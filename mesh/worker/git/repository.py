@@ -1,0 +1,210 @@
+"""A local clone: its commits, references, settings and locks."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final
+
+from attrs import frozen
+
+from mesh.core.errors import Precondition, Unavailable
+from mesh.worker.git.process import MECHANICAL, Git, GitError, is_commit_id
+
+#: The folder for worktrees at the top of the repository. Git is told to ignore it.
+WORKTREES: Final = ".worktrees"
+#: The author of mechanical commits where git has no identity configured.
+_IDENTITY: Final = {
+    f"GIT_{role}_{key}": value
+    for role in ("AUTHOR", "COMMITTER")
+    for key, value in (("NAME", "mesh"), ("EMAIL", "mesh@localhost"))
+}
+
+
+class Busy(Unavailable):
+    """Another process or thread holds a lock on this git clone."""
+
+
+@frozen
+class Repository:
+    """
+    The git clone in which a command was started.
+
+    Attributes:
+        top: The root of the user's checkout.
+        common: The git directory that all of its worktrees share.
+    """
+
+    git: Git
+    top: Path
+    common: Path
+
+    @classmethod
+    def open(cls, folder: Path) -> Repository:
+        """Find the repository that contains *folder*. Raises Precondition if there is none."""
+        found = Git(folder).run(
+            "rev-parse", "--path-format=absolute", "--show-toplevel", "--git-common-dir"
+        )
+        if found.code:
+            raise Precondition(
+                f"cannot use {folder} as a git repository: {found.reason}",
+                hint="run this command in a clone of the project",
+            )
+        top, common = map(Path, found.output.splitlines())
+        git = Git(top)
+        return cls(
+            git if git.succeeds("var", "GIT_AUTHOR_IDENT") else Git(top, _IDENTITY), top, common
+        )
+
+    @property
+    def state(self) -> Path:
+        """The directory for this program's own files in the clone, normally `.git/mesh`."""
+        folder = self.common / "mesh"
+        folder.mkdir(exist_ok=True)
+        return folder
+
+    def head(self) -> str:
+        """Return the HEAD commit of the user's checkout. Raises Precondition if it has none."""
+        commit = self.resolve("HEAD")
+        if commit is None:
+            raise Precondition(
+                f"the repository {self.top} has no commit",
+                hint="make one: git commit --allow-empty -m 'Initial commit'",
+            )
+        return commit
+
+    def identity(self) -> str | None:
+        """Return the root commit, which identifies the repository; None in a shallow clone."""
+        head = self.head()
+        if (self.common / "shallow").exists():
+            return None
+        return self.git("rev-list", "--first-parent", "--max-parents=0", head)
+
+    def full_identity(self) -> str:
+        """
+        Return the root commit, which identifies the repository.
+
+        Raises Precondition in a shallow clone.
+        """
+        identity = self.identity()
+        if identity is None:
+            raise Precondition(
+                f"{self.top} is a shallow clone, and this command needs its full history",
+                hint="fetch the history: git fetch --unshallow",
+            )
+        return identity
+
+    def setting(self, name: str) -> list[str]:
+        """Return all values of a `git config` key."""
+        return self.git.run("config", "-z", "--get-all", name).output.split("\0")[:-1]
+
+    # -- commits and references ------------------------------------------------------------------
+
+    def resolve(self, name: str) -> str | None:
+        """Return the commit for a full ref name or object id; None if this clone lacks it."""
+        found = self.git.run(
+            "rev-parse", "-q", "--verify", "--end-of-options", f"{name}^{{commit}}"
+        )
+        return None if found.code else found.output.split()[-1]
+
+    def has(self, commit: object) -> bool:
+        """Whether *commit*, an untrusted value, is the full id of a commit in this clone."""
+        return is_commit_id(commit) and self.resolve(str(commit)) == commit
+
+    def contains(self, tip: str, commit: str) -> bool:
+        """Whether *commit* is *tip* or one of its ancestors."""
+        return tip == commit or self.git.succeeds("merge-base", "--is-ancestor", commit, tip)
+
+    def is_branch_name(self, name: object) -> bool:
+        """Whether *name* is a valid branch name that git cannot take for anything else."""
+        return (
+            isinstance(name, str)
+            and name.isprintable()
+            and not name.startswith(("-", "+", "refs/"))
+            and name not in {"HEAD", "@"}
+            and self.git.succeeds("check-ref-format", f"refs/heads/{name}")
+        )
+
+    def references(self, *patterns: str, merged_into: str | None = None) -> dict[str, str]:
+        """Return the commit id of each git ref that matches one of *patterns*, by ref name."""
+        merged = () if merged_into is None else (f"--merged={merged_into}",)
+        listed = self.git("for-each-ref", "--format=%(refname) %(objectname)", *merged, *patterns)
+        return dict(line.split(" ") for line in listed.split("\n") if line)
+
+    def set_reference(self, name: str, commit: str) -> None:
+        self.git(*MECHANICAL, "update-ref", "-m", "mesh", name, commit)
+
+    def changed_files(self, base: str, commit: str) -> list[str]:
+        return self.git.paths("diff-tree", "-r", "--name-only", "--no-renames", base, commit)
+
+    def commit_tree(self, tree: str, parents: list[str], message: str) -> str:
+        """Create a commit without running hooks, signed if the user signs commits and git can."""
+        arguments = ("commit-tree", tree, *(word for parent in parents for word in ("-p", parent)))
+        if self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true":
+            try:
+                return self.git(*arguments, "-S", stdin=message)
+            except GitError:
+                pass  # A locked key must not cost the work.
+        return self.git(*arguments, stdin=message)
+
+    # -- worktrees and locks ---------------------------------------------------------------------
+
+    def worktrees(self) -> dict[Path, dict[str, str]]:
+        """Return the attributes that `git worktree list` reports for each worktree."""
+        found = {}
+        with self.lock("worktrees"):
+            listed = self.git("worktree", "list", "--porcelain")
+        for block in listed.strip("\n").split("\n\n"):
+            attributes = dict(line.partition(" ")[::2] for line in block.split("\n"))
+            found[Path(attributes["worktree"])] = attributes
+        return found
+
+    def checkout_of(self, branch: str) -> Path | None:
+        """Return the worktree in which *branch* is checked out."""
+        reference = f"refs/heads/{branch}"
+        return next(
+            (
+                path
+                for path, attributes in self.worktrees().items()
+                if attributes.get("branch") == reference
+            ),
+            None,
+        )
+
+    def worktree_folder(self, name: str) -> Path:
+        """Return the path of the worktree *name*, after making git ignore `.worktrees`."""
+        exclude, line = self.common / "info" / "exclude", f"/{WORKTREES}/".encode()
+        known = exclude.read_bytes() if exclude.exists() else b""
+        if line not in known.splitlines():
+            exclude.parent.mkdir(exist_ok=True)
+            with exclude.open("ab") as file:
+                file.write((b"\n" if known[-1:] not in {b"", b"\n"} else b"") + line + b"\n")
+        (self.top / WORKTREES).mkdir(exist_ok=True)
+        return (self.top / WORKTREES).resolve() / name
+
+    @contextmanager
+    def lock(self, name: str, *, wait: bool = True) -> Iterator[None]:
+        """
+        Hold the file lock *name*, which excludes other threads and processes in this clone.
+
+        Raises Busy if the lock is taken and *wait* is false.
+        """
+        path = self.state / f"{name}.flock"
+        while True:
+            with path.open("w") as file:
+                try:
+                    fcntl.flock(file, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
+                except BlockingIOError:
+                    raise Busy(
+                        f"another worker in the repository {self.top} holds the lock {name}"
+                    ) from None
+                # Each holder deletes the file, or one would remain for every task.
+                if os.fstat(file.fileno()).st_nlink:
+                    try:
+                        yield
+                    finally:
+                        path.unlink(missing_ok=True)
+                    return

@@ -1,0 +1,142 @@
+"""Reporting a task's outcome to the node, saving it to disk (the spool) until that succeeds."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+from attrs import define, evolve
+
+from mesh.core.errors import Conflict, MeshError
+from mesh.core.workers import ClaimState
+from mesh.storage import spool
+from mesh.worker.attempt import final_call
+from mesh.worker.connection import Connection, is_transient
+from mesh.worker.protocols import Assignment, Call, Outcome, Report
+
+
+@define(eq=False)
+class OutcomeSender:
+    """Sends a task's outcome to the node, retrying until the node responds or the worker stops."""
+
+    connection: Connection
+    assignment: Assignment
+    report: Report
+    #: Where the worker was started.
+    folder: Path
+    has_run: bool
+    #: Whether the result awaits review or landing.
+    is_pending: bool = False
+    _file: Path | None = None
+    _records_sent: int = 0
+
+    def run(self) -> bool:
+        """
+        Send the task's outcome to the node, and return whether it arrived.
+
+        If not, it stays saved on disk, and the node submits it later.
+        """
+        try:
+            self.connection.retry(self._try, until=self._may_give_up)
+        except MeshError:
+            return False
+        if self._file is not None:
+            with suppress(OSError):
+                self._file.unlink()
+        return True
+
+    def _may_give_up(self) -> bool:
+        """
+        Whether to stop trying to send a task's outcome to the node.
+
+        That is so only at shutdown, and never for a successful result that is not saved on disk.
+        """
+        if not self.connection.stopping.is_set():
+            return False
+        if self._file is None and self.report.outcome is Outcome.DONE:
+            self.connection.note(
+                "a result can be neither sent to the node nor saved to disk: free disk space"
+            )
+            return False
+        return True
+
+    def _final(self) -> Call | None:
+        task, folder = self.assignment.task["id"], str(self.folder)
+        return final_call(task, self.report, folder=folder, has_run=self.has_run)
+
+    def _spool(self) -> None:
+        connection, final = self.connection, self._final()
+
+        def stored(call: Call) -> tuple[str, dict[str, object]]:
+            return call.operation, connection.request_arguments(call.operation, call.arguments)
+
+        entry = spool.SpoolEntry(
+            connection.session,
+            self.assignment.task["id"],
+            self.assignment.attempt,
+            records=[stored(call) for call in self.report.records],
+            final=None if final is None else stored(final),
+        )
+        with suppress(OSError):
+            self._file = spool.save(connection.home.path, connection.process, entry)
+
+    def _try(self) -> None:
+        if self._file is None:
+            self._spool()
+        for record in self.report.records[self._records_sent :]:
+            self._send(record)
+            self._records_sent += 1
+        while (final := self._final()) is not None:
+            refusal = self._conclude(final)
+            if refusal is None or final.operation not in {"done", "ask"}:
+                return
+            # The next attempt should learn why this result was not accepted.
+            outcome = Outcome.LOST if refusal.code == Conflict.code else Outcome.TASK_FAILED
+            self.report = evolve(self.report, outcome=outcome, text=refusal.message)
+
+    def _conclude(self, final: Call) -> MeshError | None:
+        """
+        Send the call that ends the task's claim, such as `done`; return any rejection.
+
+        Nothing is sent if an earlier try has arrived or the claim has already ended.
+        """
+        state = self._state()
+        if state.accepts(final.operation):
+            if state is ClaimState.BLOCKED:
+                # The claim is usually released already.
+                with suppress(MeshError):
+                    self.connection.call_once(final.operation, final.arguments)
+                return None
+            if (refusal := self._send(final)) is not None or final.operation != "done":
+                return refusal
+            state = self._state()
+        elif state.is_lost:
+            self.report = evolve(self.report, outcome=Outcome.LOST)
+        self.is_pending = state is ClaimState.DELIVERED
+        return None
+
+    def _state(self) -> ClaimState:
+        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        arguments = {"node": task, "attempt": attempt, "finished": True}
+        try:
+            return ClaimState(self.connection.call_once("worker_status", arguments)["state"])
+        except MeshError as error:
+            if is_transient(error):
+                raise
+            # The final call will be refused with the actual reason.
+            return ClaimState.HELD
+
+    def _send(self, call: Call) -> MeshError | None:
+        """
+        Send *call* to the node; return the error if the node rejects it, otherwise None.
+
+        Transient errors are raised instead, so that the caller retries.
+        """
+        try:
+            self.connection.call_once(call.operation, call.arguments)
+        except MeshError as error:
+            if is_transient(error):
+                raise
+            self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
+            return error
+        return None

@@ -1,0 +1,107 @@
+"""The plain driver: any command, which reads the task as JSON and prints the result."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from attrs import define, field, frozen
+
+from mesh.core.errors import MeshError, NotFound
+from mesh.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
+
+#: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
+LATER: Final = 75
+#: The result is the end of standard output, up to this size.
+OUTPUT_BYTES_MAX: Final = 4_000_000
+#: The end of standard error that is kept for a failure's reason.
+_ERROR_BYTES_MAX: Final = 4_096
+_REASON_CHARACTERS_MAX: Final = 950
+_FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
+
+
+@define
+class Tail:
+    """A buffer that keeps only the last *bytes_max* bytes of a stream of text."""
+
+    bytes_max: int
+    _data: bytearray = field(factory=bytearray)
+    _is_cut: bool = False
+
+    def add(self, text: str) -> None:
+        self._data += text.encode(errors="replace")
+        if len(self._data) > self.bytes_max:
+            del self._data[: -self.bytes_max]
+            self._is_cut = True
+
+    def text(self) -> str:
+        text = self._data.decode(errors="ignore")
+        return _without_first_word(text) if self._is_cut else text
+
+
+def _without_first_word(text: str) -> str:
+    """
+    Drop the first word of text whose beginning was cut off.
+
+    It might be the rest of a secret, which masking would no longer recognize.
+    """
+    word = _FIRST_WORD.match(text)
+    return text[word.end() :] if word else text
+
+
+@define
+class PlainRun:
+    """
+    One run of an ordinary command for a task, whose exit code decides the task's outcome.
+
+    The end of its output is kept as the result or the reason for the failure.
+    """
+
+    command: Command
+    _stdout: Tail = field(factory=lambda: Tail(OUTPUT_BYTES_MAX))
+    _stderr: Tail = field(factory=lambda: Tail(_ERROR_BYTES_MAX))
+
+    def feed(self, stream: Stream, text: str) -> None:
+        (self._stdout if stream == "stdout" else self._stderr).add(text)
+
+    def finish(self, exit_code: int) -> Report:
+        if exit_code == 0:
+            return Report(Outcome.DONE, self._stdout.text())
+        if exit_code == LATER:
+            return Report(Outcome.DEFERRED)
+        output = self._stderr.text().strip() or self._stdout.text().strip()
+        if len(output) > _REASON_CHARACTERS_MAX:
+            output = _without_first_word(output[-_REASON_CHARACTERS_MAX:])
+        reason = f"exit code {exit_code}" + (f": {output}" if output else "")
+        return Report(Outcome.TASK_FAILED, reason)
+
+
+def brief_of(assignment: Assignment) -> Mapping[str, Any]:
+    """
+    Fetch a task's history, parents and dependencies from the local node.
+
+    The result is empty if that node still runs release 0.1.0, which lacks the `brief` operation.
+    """
+    try:
+        brief: Mapping[str, Any] = assignment.client.call("brief", {"node": assignment.task["id"]})
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        return {}
+    return brief
+
+
+@frozen
+class PlainDriver:
+    """Runs the same command line for every task, with the task as JSON on standard input."""
+
+    argv: tuple[str, ...]
+    task_filter: Mapping[str, Any] = field(factory=dict)
+    stall_s: float | None = None
+
+    def start(self, assignment: Assignment, checkout: Checkout) -> PlainRun:  # noqa: ARG002
+        document = json.dumps({**brief_of(assignment), **assignment.task}, ensure_ascii=False)
+        stdin = document.encode(errors="replace")
+        return PlainRun(Command(self.argv, stdin, stall_s=self.stall_s))

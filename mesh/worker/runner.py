@@ -1,0 +1,325 @@
+"""
+The worker of `mesh work`: its jobs, its circuit breaker and its shutdown.
+
+Each job is a thread with its own session. It waits in the node for a claim, executes the attempt
+and sends the report. The main thread handles signals and `mesh drain`.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from mesh.api.socket.client import RESPONSE_TIMEOUT_S
+from mesh.core.durations import span
+from mesh.core.errors import LocalError, MeshError, Unavailable
+from mesh.core.workers import UNKNOWN_OUTCOME, job_session
+from mesh.observe.process_tree import WORKER_MARKER
+from mesh.storage.worker_registry import Registration
+from mesh.worker.breaker import Breaker
+from mesh.worker.connection import Connection, is_transient
+from mesh.worker.execution import Execution, Toolkit
+from mesh.worker.outcome_sender import OutcomeSender
+from mesh.worker.protocols import Assignment, Fault, Outcome, Report
+
+#: How long one call waits in the node.
+_WAIT_S: Final = 300.0
+#: How often the workspace may do other work, and a waiting job with `--until-empty` checks back.
+_IDLE_S: Final = 2.0
+_TICK_S: Final = 0.2
+#: How long a shutdown waits for idle jobs, and for the workspace's other work.
+_SHUTDOWN_S_MAX: Final = 3.0
+_SKIPPED_MAX: Final = 256
+
+_COUNTED_AS: Final = {
+    Outcome.DONE: "done",
+    Outcome.TASK_FAILED: "failed",
+    Outcome.WORKER_FAILED: "released",
+    Outcome.INTERRUPTED: "later",
+    Outcome.LOST: "lost",
+    Outcome.DEFERRED: "later",
+    Outcome.NEEDS_ANSWER: "asked",
+}
+_REMEDIES: Final = {
+    Fault.QUOTA: "wait for the quota to reset, then start the worker again",
+    Fault.LOGIN: "check the agent's login or API key, then start the worker again",
+}
+
+
+@define(eq=False)
+class Worker:
+    """
+    One `mesh work` process, whose job threads each claim tasks and run a command for them.
+
+    Attributes:
+        connection: For calls that belong to no job. Its `stopping` event stops the worker.
+        task_filter: The filter arguments that select which tasks to claim.
+        failure: The error that has ended the worker, if any.
+        counts: The number of attempts by outcome.
+    """
+
+    toolkit: Toolkit
+    connection: Connection
+    task_filter: Mapping[str, Any]
+    until_empty: bool
+    breaker: Breaker
+    failure: MeshError | None = None
+    counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
+    _folder: Path = field(factory=Path.cwd)
+    #: Set when no further task is to be started.
+    _closing: threading.Event = field(factory=threading.Event)
+    #: Guards the breaker, the counts, `_busy` and `_skipped`.
+    _lock: threading.Lock = field(factory=threading.Lock)
+    _busy: set[str] = field(factory=set)
+    #: Tasks that this worker passes over, each until a monotonic time.
+    _skipped: dict[str, float] = field(factory=dict)
+    _between_tasks: threading.Lock = field(factory=threading.Lock)
+    _attempt_ended: threading.Event = field(factory=threading.Event)
+
+    def job_connections(self, jobs: int) -> list[Connection]:
+        names = (job_session(n, self.connection.process) for n in range(1, jobs + 1))
+        return [evolve(self.connection, session=name) for name in names]
+
+    def run(self, jobs: int) -> None:
+        """
+        Claim and run tasks in *jobs* threads, until a signal or `mesh drain` stops them.
+
+        With `until_empty`, also return when no tasks are left.
+        """
+        registration = Registration(self.connection.home.path, self.connection.process)
+        # Whatever the workspace starts, such as git or a check, ends with the worker too.
+        os.environ[WORKER_MARKER] = self.connection.session
+        self.toolkit.watchdog.guard(self.connection.session)
+        try:
+            threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
+            self._start(self._do_other_work)
+            self._monitor(threads, registration)
+            self._shut_down(threads)
+        finally:
+            registration.remove()
+            self.toolkit.watchdog.close()
+
+    def _start(self, target: Callable[[], None]) -> threading.Thread:
+        def run() -> None:
+            try:
+                target()
+            except MeshError as error:
+                if not (self._closing.is_set() and is_transient(error)):
+                    self._fail(error)
+            except Exception as error:  # noqa: BLE001 - a job must not vanish silently
+                self._fail(
+                    LocalError(f"internal error in a job: {error!r}", hint="please report it")
+                )
+
+        thread = threading.Thread(target=run, daemon=True)
+        thread.start()
+        return thread
+
+    def _fail(self, error: MeshError) -> None:
+        """End the worker with *error*, once the running attempts have finished."""
+        self.failure = self.failure or error
+        self._closing.set()
+
+    # -- the main thread ------------------------------------------------------------------------
+
+    def _monitor(self, threads: list[threading.Thread], registration: Registration) -> None:
+        published = None
+        while not self._closing.is_set() and not self.connection.stopping.is_set():
+            if registration.is_draining():
+                self.connection.echo("draining: finishing the running tasks")
+                break
+            cause = self.breaker.cause
+            reason = "" if cause is None else _last_line(cause.text) or "no reason given"
+            if reason != published:
+                with suppress(OSError):
+                    registration.write(reason)
+                    published = reason
+            threads = [thread for thread in threads if thread.is_alive()]
+            if not threads:
+                break
+            threads[0].join(_TICK_S)
+        if self.connection.stopping.is_set() and self._busy:
+            self.connection.note("ending the commands and releasing their tasks …")
+        self._closing.set()
+
+    def _shut_down(self, threads: list[threading.Thread]) -> None:
+        """Wait for the running tasks to end; abandon idle threads if the node does not respond."""
+        deadline_s = time.monotonic() + _SHUTDOWN_S_MAX
+        for thread in threads:
+            while thread.is_alive() and (self._busy or time.monotonic() < deadline_s):
+                if time.monotonic() < deadline_s:
+                    self._cancel_claim_waits()
+                thread.join(_TICK_S)
+        while not self._between_tasks.acquire(timeout=_SHUTDOWN_S_MAX):
+            if self.connection.stopping.is_set():
+                break
+
+    def _cancel_claim_waits(self) -> None:
+        with suppress(MeshError):
+            self.connection.call_once("worker_recall", {}, timeout_s=1.0)
+
+    # -- a job ----------------------------------------------------------------------------------
+
+    def _work(self, job: Connection) -> None:
+        last_token = None
+        while not self._closing.is_set():
+            claim = self._next_claim(job)
+            task = claim["task"]
+            if task is None:
+                if claim["empty"] and self._is_finished(job):
+                    return
+                continue
+            with self._lock:
+                # The same claim comes back if the node has refused to end it.
+                is_new = task["claim"]["token"] != last_token
+                may_start = is_new and self.breaker.admits(job.session, time.time())
+                self._busy.add(job.session)
+            assignment = Assignment(task, task["claim"]["attempt"], job)
+            try:
+                if may_start and not self._closing.is_set():
+                    self._attempt(job, assignment, claim)
+                else:
+                    unused = Report(Outcome.INTERRUPTED)
+                    OutcomeSender(job, assignment, unused, self._folder, has_run=False).run()
+            finally:
+                self._busy.discard(job.session)
+            last_token = task["claim"]["token"]
+            if not is_new:
+                self._closing.wait(_IDLE_S)
+
+    def _next_claim(self, job: Connection) -> Mapping[str, Any]:
+        """
+        Ask the node to claim the next task, first waiting out any pause after repeated failures.
+
+        Returns the result of the `worker_claim` operation, whose `task` may be None.
+        """
+        now_s = time.monotonic()
+        with self._lock:
+            is_admitted = self.breaker.admits(job.session, time.time())
+            suspects = list(self.breaker.suspects) if self.breaker.cause else []
+            self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}
+            skipped = list(self._skipped)[-_SKIPPED_MAX:]
+            wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
+        if not is_admitted:
+            self._closing.wait(1.0)
+            return {"task": None, "empty": self.until_empty and self._is_empty(job)}
+        if suspects and (claim := self._claim(job, [*skipped, *suspects], 0))["task"]:
+            return claim
+        if suspects:
+            with self._lock:
+                # Every available task has been tried: start another round.
+                del self.breaker.suspects[:-1]
+        return self._claim(job, skipped, min(wait_s, _WAIT_S))
+
+    def _claim(self, job: Connection, skip: list[str], wait_s: float) -> Mapping[str, Any]:
+        options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
+        arguments = {**self.task_filter, **options}
+        call = partial(
+            job.call_once, "worker_claim", arguments, timeout_s=wait_s + RESPONSE_TIMEOUT_S
+        )
+        try:
+            claim: Mapping[str, Any] = job.retry(call, until=self._closing.is_set)
+        except MeshError as error:
+            if error.code != MeshError.code:
+                raise
+            # An internal error of the node. It may concern a single task.
+            job.note(f"no task could be claimed: {error.message}")
+            self._closing.wait(_IDLE_S)
+            return {"task": None, "empty": False}
+        return claim
+
+    def _attempt(self, job: Connection, assignment: Assignment, claim: Mapping[str, Any]) -> None:
+        task, began_s = assignment.task, time.monotonic()
+        execution = Execution(self.toolkit, job, assignment)
+        report = execution.run()
+        with self._lock:
+            was_open = self.breaker.cause is not None
+            report = self.breaker.record(
+                job.session, task["id"], report, releases=claim["releases"], now_s=time.time()
+            )
+            is_open = self.breaker.cause is not None
+            if report.skip_s:
+                self._skipped[task["id"]] = time.monotonic() + report.skip_s
+        if report.fault is not None and self.until_empty:
+            self._fail(Unavailable(_last_line(report.text), hint=_REMEDIES[report.fault]))
+        if (is_open and not was_open) or report.skip_s:
+            # Otherwise this worker's idle jobs would receive the task that is about to be released.
+            self._cancel_claim_waits()
+        final = report
+        if claim["exclusive"] and execution.was_cut_short:
+            question = f"{UNKNOWN_OUTCOME}\n{_last_line(report.text)}"
+            final = evolve(report, outcome=Outcome.NEEDS_ANSWER, text=question)
+        sender = OutcomeSender(job, assignment, final, self._folder, execution.has_run)
+        self._announce(sender, is_sent=sender.run(), began_s=began_s)
+        if is_open != was_open and self.failure is None:
+            job.echo(self._pause_notice(report) if is_open else "resumed")
+        self._attempt_ended.set()
+
+    def _announce(self, sender: OutcomeSender, *, is_sent: bool, began_s: float) -> None:
+        report, task = sender.report, sender.assignment.task
+        name = "delivered" if sender.is_pending else _COUNTED_AS[report.outcome]
+        if not is_sent and report.outcome is Outcome.DONE:
+            name = "spooled"
+        with self._lock:
+            self.counts[name] = self.counts.get(name, 0) + 1
+        label = "✓ done" if name == "done" else name
+        # `mesh show` and `mesh report` prefer the running time that was recorded, too.
+        usages = (call.arguments for call in report.records if call.operation == "usage_record")
+        seconds = next((usage["seconds"] for usage in usages), time.monotonic() - began_s)
+        reason = "" if report.outcome is Outcome.DONE else _last_line(report.text)[:80]
+        line = (
+            f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
+        )
+        sender.connection.echo(line.rstrip())
+
+    def _pause_notice(self, report: Report) -> str:
+        resume_at = datetime.fromtimestamp(self.breaker.resume_at_s).astimezone()
+        if report.reset_at_s is not None:
+            return f"paused until {resume_at:%a %H:%M}: {_last_line(report.text)}"
+        return f"paused, retrying at growing intervals: {_last_line(report.text)}"
+
+    # -- between tasks --------------------------------------------------------------------------
+
+    def _is_empty(self, job: Connection) -> bool:
+        backlog = job.call("backlog", self.task_filter)
+        return not (backlog["ready"] or backlog["claimed"] or backlog["later"])
+
+    def _is_finished(self, job: Connection) -> bool:
+        """
+        Whether `mesh work --until-empty` may exit: no tasks remain and no merge is pending.
+
+        A merge may complete a task and so unblock others.
+        """
+        if self._other_work():
+            self._closing.wait(_IDLE_S)
+            return False
+        return self._is_empty(job)
+
+    def _other_work(self) -> bool:
+        with self._between_tasks:
+            if self._closing.is_set():
+                return False
+            try:
+                return self.toolkit.workspace.between_tasks(self.connection)
+            except (MeshError, OSError) as error:
+                self.connection.note(f"between tasks: {error}")
+                return False
+
+    def _do_other_work(self) -> None:
+        while not self._closing.is_set():
+            self._attempt_ended.clear()
+            self._other_work()
+            self._attempt_ended.wait(_IDLE_S)
+
+
+def _last_line(text: str) -> str:
+    return text.strip().rpartition("\n")[2][:200]

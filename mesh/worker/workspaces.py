@@ -1,0 +1,37 @@
+"""The default workspace: the current folder. `git.workspace` has the one for worktrees."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from attrs import field, frozen
+
+from mesh.worker.protocols import Assignment, Client, Report
+
+
+@frozen
+class SharedFolder:
+    """
+    Runs every task of a worker in the same directory, and commits nothing; the default.
+
+    It implements both `Workspace` and `Checkout`.
+    """
+
+    folder: Path
+    environment: Mapping[str, str] = field(factory=dict)
+    task_filter: Mapping[str, Any] = field(factory=dict)
+    briefing: str = ""
+
+    def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002
+        return self
+
+    def between_tasks(self, client: Client) -> bool:  # noqa: ARG002
+        return False
+
+    def checkpoint(self) -> None:
+        pass
+
+    def finish(self, report: Report) -> Report:
+        return report

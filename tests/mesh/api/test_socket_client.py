@@ -1,0 +1,152 @@
+"""The socket client against nodes that respond abnormally."""
+
+from __future__ import annotations
+
+import json
+import socket
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.api.socket import client
+from mesh.core.errors import Unavailable, Unknown
+from mesh.operations.version import LINES_TYPE, VERSION, VERSION_HEADER
+
+Serve = Callable[..., Path]
+
+
+#: The response of an HTTP-only node to a line of JSON.
+BAD_REQUEST = b"HTTP/1.1 400 \r\nConnection: close\r\n\r\n"
+
+
+@pytest.fixture
+def serve(tmp_path: Path) -> Serve:
+    """Return a factory for a socket that answers one request; an old node first rejects JSON."""
+
+    def start(response: bytes, *, after_s: float = 0.0, is_old: bool = False) -> Path:
+        path = tmp_path / "s"
+        listener = socket.socket(socket.AF_UNIX)
+        listener.bind(str(path))
+        listener.listen(1)
+
+        def run() -> None:
+            with listener:
+                for reply in (BAD_REQUEST, response) if is_old else (response,):
+                    with listener.accept()[0] as connection:
+                        request = connection.recv(65_536)
+                        assert request.startswith(b"{") == (reply is not response or not is_old)
+                        time.sleep(after_s)
+                        connection.sendall(reply)
+
+        threading.Thread(target=run, daemon=True).start()
+        return path
+
+    return start
+
+
+def line(document: Any) -> bytes:
+    return json.dumps(document).encode() + b"\n"
+
+
+def http_response(
+    document: Any, *, version: str = VERSION, status: str = "200 OK", more: str = ""
+) -> bytes:
+    body = json.dumps(document).encode()
+    head = f"HTTP/1.1 {status}\r\n{VERSION_HEADER}: {version}\r\n{more}"
+    return f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body
+
+
+def fail_on_warning(text: str) -> None:
+    raise AssertionError(text)
+
+
+def test_result_follows_notifications(serve: Serve) -> None:
+    items: list[Any] = []
+    path = serve(line({"told": 1}) + line({"told": 2}) + line({"data": [3], "version": VERSION}))
+    assert client.call(path, "sync", {}, on_item=items.append, warn=fail_on_warning) == [3]
+    assert items == [1, 2]
+
+
+def test_client_falls_back_to_http(serve: Serve) -> None:
+    warnings: list[str] = []
+    path = serve(http_response({"schema_version": 1, "data": 1}, version="0.0.9"), is_old=True)
+    assert client.call(path, "status", {}, warn=warnings.append) == 1
+    assert "0.0.9" in warnings[0] and VERSION in warnings[0] and "mesh down" in warnings[0]
+
+
+ERROR = {"code": "no_such", "message": "m", "hint": "h", "retryable": False}
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+def test_an_error_keeps_its_code_and_gets_its_exit_code(serve: Serve, is_old: bool) -> None:
+    response = line({"error": ERROR, "status": 404, "version": VERSION})
+    if is_old:
+        response = http_response({"schema_version": 1, "error": ERROR}, status="404 Not Found")
+    with pytest.raises(client.NodeError) as caught:
+        client.call(serve(response, is_old=is_old), "show", {}, warn=fail_on_warning)
+    assert (caught.value.code, caught.value.exit_code) == ("no_such", 3)
+
+
+@pytest.mark.parametrize(
+    ("broken", "is_old"),
+    [
+        (b"", False),
+        (b"nonsense\n", False),
+        (line({"data": 1})[:-3], False),
+        (line({"told": 1}), False),
+        (b"", True),
+        (b"nonsense\r\n\r\n", True),
+        (http_response({"schema_version": 1, "data": 1})[:-3], True),
+        (http_response({"told": 1}, more=f"Content-Type: {LINES_TYPE}\r\n"), True),
+    ],
+)
+def test_truncated_response_is_an_unknown_outcome(
+    serve: Serve, broken: bytes, is_old: bool
+) -> None:
+    with pytest.raises(Unknown) as caught:
+        path = serve(broken, is_old=is_old)
+        client.call(path, "create", {}, warn=lambda _: None, on_item=lambda _: None)
+    assert caught.value.exit_code == 7 and "may or may not" in caught.value.message
+
+
+def test_timeout_is_an_unknown_outcome(tmp_path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(str(tmp_path / "s"))
+        listener.listen(1)
+        with pytest.raises(Unknown):
+            client.call(tmp_path / "s", "create", {}, timeout_s=0.2, warn=fail_on_warning)
+
+
+def test_long_timeout_does_not_overflow(serve: Serve) -> None:
+    """A timeout of 2**32 ms wraps to 0, which once ended a quiet `mesh watch` after 18 days."""
+    path = serve(line({"data": "late", "version": VERSION}), after_s=0.5)
+    found = client.call(path, "watch", {}, timeout_s=2**32 / 1_000 + 0.1, warn=fail_on_warning)
+    assert found == "late"
+
+
+def test_socket_without_a_listener_is_distinguished(tmp_path: Path) -> None:
+    with pytest.raises(client.NotRunning):
+        client.call(tmp_path / "none", "create", {}, warn=fail_on_warning)
+    with socket.socket(socket.AF_UNIX) as dead:
+        dead.bind(str(tmp_path / "dead"))
+    with pytest.raises(client.NotRunning):
+        client.call(tmp_path / "dead", "create", {}, warn=fail_on_warning)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere a full queue refuses connections")
+def test_a_node_with_a_full_connection_queue_is_busy_and_not_stopped(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    path = tmp_path_factory.mktemp("s") / "s"
+    with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as first:
+        listener.bind(str(path))
+        listener.listen(0)
+        first.connect(str(path))
+        with pytest.raises(Unavailable, match="busy"):
+            client.connect(path, 0.1)
+        assert client.is_served(path)

@@ -1,0 +1,56 @@
+"""An origin, a mesh, and workers in clones of their own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.worker.git import lander, server
+from mesh.worker.git.shell import Shell
+from tests.mesh.worker.git.projects import (
+    ENVIRONMENT,
+    Nodes,
+    Worker,
+    clone,
+    make_origin,
+    running_nodes,
+)
+
+Workers = Callable[..., Worker]
+
+
+@pytest.fixture(autouse=True)
+def _isolated_without_retry_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in ENVIRONMENT.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr(lander, "RETRY_S", 0.0)
+    monkeypatch.setattr(server, "RETRY_S", 0.0)
+    monkeypatch.setattr(server, "RETRY_FACTOR", 0)
+
+
+@pytest.fixture
+def origin(tmp_path: Path) -> Path:
+    return make_origin(tmp_path)
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[Nodes]:
+    with running_nodes(tmp_path / "homes") as running:
+        yield running
+
+
+@pytest.fixture
+def worker(origin: Path, nodes: Nodes) -> Iterator[Workers]:
+    """Make a worker with a session and a clone of that name; the options are `GitOptions`."""
+    with closing(Shell(60)) as shell:
+
+        def make(name: str = "one", node: str = "anna", **options: Any) -> Worker:
+            folder = origin.parent / name
+            folder = folder if folder.exists() else clone(origin, name)
+            return Worker.of(nodes.client(name, node), folder, shell, **options)
+
+        yield make

@@ -1,0 +1,92 @@
+"""Kill -9 at each step of landing neither loses nor duplicates a change."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import closing
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from mesh.observe.processes import identity
+from mesh.storage.home import Home
+from mesh.worker.connection import Connection
+from mesh.worker.git.shell import Shell
+from tests.cli.machine import ROOT, Machine
+from tests.mesh.worker.git.projects import Worker, clone, landed_titles, sh
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+
+
+@pytest.mark.parametrize(
+    ("via", "expected"),
+    [
+        ("origin", {"fetch", "landing_claim", "merge", "attach", "push", "landing_accept"}),
+        ("mesh", {"fetch", "landing_claim", "merge", "bundle", "lander_advance", "landing_accept"}),
+    ],
+)
+def test_each_step_can_be_the_last(
+    running: Machine, origin: Path, via: str, expected: set[str]
+) -> None:
+    process, lines = identity(os.getpid()), list[str]()
+    client = Connection(
+        Home(running.home), process, "test", threading.Event(), lines.append, lines.append
+    )
+    options = {"branch": "main", "via": via, "check": "true"}
+    last_steps, titles = set(), []
+    with closing(Shell(60)) as shell:
+        agent, lander = (Worker.of(client, clone(origin, name), shell, **options) for name in "ab")
+        if via == "mesh":
+            lander.take_role()
+        for step in count(1):
+            titles.append(f"Task {step}")
+            # With no retries, any attempt that the crash costs would fail the task.
+            task = client.call("create", {"title": titles[-1], "set": [["max_retries", 0]]})["id"]
+            agent.do(task, f"echo {step} >> shared")
+            arguments = [
+                "--home",
+                str(running.home),
+                "land",
+                "main",
+                "--via",
+                via,
+                "--check",
+                "true",
+            ]
+            run = subprocess.run(
+                [
+                    sys.executable,
+                    "-m",
+                    "tests.mesh.worker.git.dying_lander",
+                    str(step),
+                    *arguments,
+                    "--until-empty",
+                ],
+                cwd=lander.clone,
+                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                capture_output=True,
+                text=True,
+                check=False,
+            )
+            deadline_s = time.monotonic() + 60
+            while (stage := client.call("show", {"node": task})["stage"]) != "done":
+                assert stage == "landing" and time.monotonic() < deadline_s, (run, lines)
+                lander.land()
+                time.sleep(0.05)
+            if run.returncode == 0:
+                break
+            assert run.returncode == -signal.SIGKILL, run
+            last_steps.add(run.stdout.split()[-1])
+    assert last_steps >= expected
+    repository = origin if via == "origin" else lander.clone
+    assert landed_titles(repository) == titles
+    assert sh(repository, "git show main:shared").split()[1:] == [
+        str(n + 1) for n in range(len(titles))
+    ]
+    assert sh(origin, "git branch --format='%(refname:short)'") == "main"

@@ -1,0 +1,96 @@
+"""`mesh work` with a node that is old, full, or started by a task."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from mesh.core.errors import MeshError, Precondition, StorageError, Unknown
+from mesh.observe.processes import identity
+from mesh.storage import Home, spool
+from mesh.worker.connection import Connection
+from mesh.worker.outcome_sender import OutcomeSender
+from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.released.release import ReleasedMachine
+
+
+def deliver(
+    home: Path, monkeypatch: pytest.MonkeyPatch, *answers: str | MeshError | None
+) -> tuple[list[str], OutcomeSender]:
+    """Deliver a result to a node that gives these answers; a string is a claim state."""
+    sent, script = [], iter(answers)
+
+    def call_once(_: Connection, operation: str, __: object) -> Any:
+        sent.append(operation)
+        if isinstance(answer := next(script), MeshError):
+            raise answer
+        return {"state": answer}
+
+    monkeypatch.setattr(Connection, "call_once", call_once)
+    connection = Connection(Home(home), identity(os.getpid()), "s", threading.Event(), print, print)
+    task: Any = {"id": "task", "short": "task"}
+    report = Report(Outcome.DONE, "result", records=(Call("usage_record", {}),))
+    sender = OutcomeSender(connection, Assignment(task, 1, connection), report, home, has_run=True)
+    assert sender.run() and not list(spool.files(home))
+    return [name for name in sent if name != "worker_status"], sender
+
+
+def test_result_outlasts_a_full_disk_without_the_spool(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = (None, "held", StorageError("disk full"), "held", None, "completed")
+    sent, sender = deliver(tmp_path / "unwritable", monkeypatch, *answers)
+    assert (sent, sender.report.outcome) == (["usage_record", "done", "done"], Outcome.DONE)
+
+
+def test_result_is_not_sent_again_if_only_the_answer_was_lost(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sent, sender = deliver(tmp_path, monkeypatch, None, "held", Unknown("timeout"), "delivered")
+    assert (sent, sender.is_pending) == (["usage_record", "done"], True)
+
+
+def test_refused_result_fails_the_attempt_with_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answers = (None, "held", Precondition("outside the plan"), "held", None)
+    sent, sender = deliver(tmp_path, monkeypatch, *answers)
+    assert (sent[-1], sender.report.text) == ("fail", "outside the plan")
+
+
+@pytest.mark.integration
+def test_node_that_a_task_has_started_outlives_the_task(running: Machine) -> None:
+    task = running.ok("create", "restart the node")["id"]
+    mesh = f"{sys.executable} -m cli"
+    script = f"{mesh} down && {mesh} up {' '.join(LOOPBACK_ONLY)}"
+    assert running.run("work", "--until-empty", "--", "sh", "-c", script).returncode == 0
+    assert running.ok("status")["running"] and running.ok("show", task)["status"] == "completed"
+
+
+@pytest.mark.integration
+def test_exclusive_task_whose_command_is_killed_waits_for_a_person(running: Machine) -> None:
+    running.ok("voters", "add", running.ok("status")["node_id"])
+    task = running.ok("create", "pay", "--exclusive")["id"]
+    worked = running.run("work", "--until-empty", "--", "sh", "-c", "kill -9 $$")
+    assert worked.stdout.endswith("\n1 asked\n")
+    assert running.ok("show", task)["stage"] == "needs_answer"
+
+
+@pytest.mark.integration
+def test_worker_runs_on_a_node_of_the_last_release(tmp_path: Path) -> None:
+    old = ReleasedMachine(tmp_path / "home")
+    try:
+        old.ok("init", "--name", "acme")
+        old.ok("up", *LOOPBACK_ONLY)
+        task = old.ok("create", "job")["id"]
+        worked = Machine(old.home).run("work", "--until-empty", "--", "echo", "fine")
+        assert worked.returncode == 0, worked
+        assert old.ok("show", task)["result"]["text"] == "fine"
+    finally:
+        old.end()
