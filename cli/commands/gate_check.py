@@ -1,17 +1,8 @@
-"""
-`mesh gate check`: run a task's required checks (gates) here, or on its submitted commit.
-
-That commit is checked out in a temporary git worktree, so that exactly the committed files are
-checked, whatever else the folder contains.
-"""
+"""`mesh gate check`: run a task's gates here, or on its delivered commit."""
 
 from __future__ import annotations
 
 import os
-import re
-import tempfile
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,11 +11,10 @@ from cli.commands.work import connect
 from cli.output.gates import gate_check
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.code_metrics import findings, is_measured
+from mesh.worker.gates import run_gates
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.transports import fetch_delivery
 from mesh.worker.plain import LATER
-from mesh.worker.programs import git
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -32,7 +22,6 @@ if TYPE_CHECKING:
 
 #: The variable in which `mesh work` passes the claimed task.
 _TASK: Final = "MESH_TASK_ID"
-_COMMIT: Final = re.compile(r"[0-9a-f]{40,64}")
 
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
@@ -61,11 +50,7 @@ def _check(app: App, args: dict[str, Any]) -> int:
     commit = info["commit"] if info["is_check"] else None
     if commit is not None:
         _fetch(app, info["id"], commit)
-    with _checkout(commit) as top:
-        files = info["files"]
-        if any(map(is_measured, info["gates"])) and (args.get("all") or not files):
-            files = _files(top)
-        found = list(findings(top, info["gates"], files))
+    found = run_gates(Path.cwd(), commit, info["gates"], [] if args.get("all") else info["files"])
     status = None
     if info["is_check"]:
         verdict = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}
@@ -86,41 +71,3 @@ def _fetch(app: App, task: str, commit: str) -> None:
             fetch_delivery(repository, connect(app, "validator"), task, commit)
     except MeshError as error:
         app.warn(error)
-
-
-@contextmanager
-def _checkout(commit: str | None) -> Iterator[Path]:
-    """
-    Yield the directory to run checks in: a temporary git worktree of *commit*, if it is set.
-
-    Otherwise it is the root of the current repository, or outside git the current directory.
-    """
-    if commit is None:
-        top = Path.cwd()
-        with suppress(Precondition):  # Gates also work outside git.
-            top = Path(git("rev-parse", "--show-toplevel"))
-        yield top
-        return
-    if not _COMMIT.fullmatch(commit):
-        # The deliverer wrote this value, and git would accept more than commit ids.
-        raise Precondition(
-            f"the submitted commit {commit!r:.80} is not a valid commit id",
-            hint="submit the work again: mesh done TASK",
-        )
-    try:
-        git("cat-file", "-e", f"{commit}^{{commit}}")
-    except Precondition:
-        raise Unavailable(
-            f"commit {commit[:12]} is not in this clone yet", hint="run `git fetch`, then try again"
-        ) from None
-    with tempfile.TemporaryDirectory(prefix="mesh-gate-") as folder:
-        copy = Path(folder) / "copy"
-        git("worktree", "add", "--quiet", "--detach", str(copy), commit)
-        try:
-            yield copy
-        finally:
-            git("worktree", "remove", "--force", str(copy))
-
-
-def _files(top: Path) -> list[str]:
-    return [name for name in git("-C", str(top), "ls-files", "-z").split("\0") if name]

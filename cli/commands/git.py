@@ -8,11 +8,11 @@ its check fails or the plan forbids it, never because the mesh is unavailable.
 from __future__ import annotations
 
 import errno
+import os
 import re
-import subprocess
 import sys
-from collections import deque
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,8 +26,11 @@ from cli.parsing.options import command
 from mesh.core.errors import LocalError, MeshError, PlanViolation, Precondition
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.git import hooks
+from mesh.worker.git.process import Git
 from mesh.worker.git.repository import Repository
-from mesh.worker.programs import git
+from mesh.worker.git.settings import GitSettings
+from mesh.worker.process import REDIRECTING
+from mesh.worker.shell import mask
 
 #: Final lines of a failing check kept on the task: enough to show the failure, not a full log.
 LINES_MAX: Final = 100
@@ -83,11 +86,11 @@ def _may_change_staged_files(app: App) -> bool:
 
     Also true if the rules cannot be checked, so that an unavailable node never blocks a commit.
     """
-    listed = git("diff", "--cached", "--name-only", "--no-renames", "-z")
+    listed = _git("diff", "--cached", "--name-only", "--no-renames", "-z")
     paths = [path for path in listed.split("\0") if path]
     if not app.session:
         app.session = find_session()[0]
-    top = git("rev-parse", "--show-toplevel")
+    top = _git("rev-parse", "--show-toplevel")
     try:
         for at in range(0, len(paths), ITEMS_MAX):
             arguments = {"paths": paths[at : at + ITEMS_MAX], "folder": top}
@@ -109,20 +112,11 @@ def _best_effort(app: App, action: Callable[[], None]) -> None:
 
 
 def _run(check: tuple[str, ...]) -> tuple[int, str]:
-    """Run the pre-commit check command, echoing its output; return its exit code and last lines."""
-    last: deque[str] = deque(maxlen=LINES_MAX)
+    """Run the pre-commit check, echoing its output; return its exit code and last lines, masked."""
+    folder = Path.cwd()
     try:
-        with subprocess.Popen(  # noqa: S603 - the user's own check
-            check,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-        ) as running:
-            assert running.stdout is not None
-            for line in running.stdout:
-                sys.stderr.write(line)
-                last.append(line)
+        with closing(GitSettings.of(Repository.open(folder)).shell()) as shell:
+            result = shell.run(check, folder, environment=os.environ, echo=sys.stderr.write)
     except OSError as error:
         if error.errno == errno.ENOEXEC:
             return _run(("sh", *check))  # Git accepts hooks without a `#!` line.
@@ -130,12 +124,22 @@ def _run(check: tuple[str, ...]) -> tuple[int, str]:
             f"the pre-commit check cannot be run: {error}",
             hint="set another command: mesh install-hooks -- COMMAND",
         ) from error
-    return running.returncode, "".join(last)
+    lines = result.output.splitlines(keepends=True)
+    if result.code is None:
+        lines.append(f"mesh: the check took over {shell.timeout_s:g} s (mesh.checkTimeout)\n")
+        sys.stderr.write(lines[-1])
+    return 1 if result.code is None else result.code, "".join(lines[-LINES_MAX:])
+
+
+def _git(*arguments: str) -> str:
+    """Run git on the repository and index of the commit that is being made."""
+    inherited = {name: os.environ[name] for name in REDIRECTING if name in os.environ}
+    return Git(Path.cwd(), inherited)(*arguments)
 
 
 def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> None:
     """Create or update a task for a failing pre-commit check; complete it once the check passes."""
-    task_file = Path.cwd() / git("rev-parse", "--git-path", _TASK)
+    task_file = Path.cwd() / _git("rev-parse", "--git-path", _TASK)
     task_id = task_file.read_text().strip() if task_file.exists() else ""
     task = _open_task(app, task_id) if task_id else None
     if code == 0:
@@ -143,10 +147,10 @@ def _record_check(app: App, check: tuple[str, ...], code: int, output: str) -> N
             app.call("done", {"node": task["id"], "result": "the check passes"}, is_write=True)
         task_file.unlink(missing_ok=True)
         return
-    name = " ".join(Path(word).name.removesuffix(hooks.RENAMED) for word in check)
-    files = git("diff", "--cached", "--name-only").splitlines()[:FILES_MAX]
+    name = mask(" ".join(Path(word).name.removesuffix(hooks.RENAMED) for word in check))
+    files = _git("diff", "--cached", "--name-only").splitlines()[:FILES_MAX]
     if task is None:
-        branch = git("branch", "--show-current") or "no branch"
+        branch = _git("branch", "--show-current") or "no branch"
         task = app.call("create", {"title": f"{name} fails on {branch}"}, is_write=True)
         task_file.write_text(f"{task['id']}\n")
     changed = {"set": [["description", output]], "add": [["new:files", file] for file in files]}
@@ -170,7 +174,7 @@ def _open_task(app: App, node: str) -> dict[str, Any] | None:
 
 def _link(app: App) -> None:
     """Record the latest git commit on each task that its message names with `mesh: ID`."""
-    commit, subject, message = git("log", "-1", "--format=%H%x00%s%x00%B").split("\0", 2)
+    commit, subject, message = _git("log", "-1", "--format=%H%x00%s%x00%B").split("\0", 2)
     for named in _NAMED.findall(message):
         for node in re.split(r"[ ,]+", named.strip(" ,").lower()):
             entry = ["new:commits", f"{commit[:12]} {subject}"]

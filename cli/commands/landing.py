@@ -14,7 +14,7 @@ from cli.client.link import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
-from cli.worker.git_options import GitOptions, git_options
+from cli.worker.git_options import git_options
 from mesh.core.errors import (
     Conflict,
     LocalError,
@@ -31,6 +31,7 @@ from mesh.worker.git.lander import Lander
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.role import RoleHolder
+from mesh.worker.git.settings import GitSettings
 
 #: How often a lander that keeps running looks at the queue.
 POLL_S: Final = 1.0
@@ -74,7 +75,7 @@ def land(
     commits travel as files that every member can read. The local BRANCH follows by fast-forward,
     unless it is checked out with uncommitted changes.
     """
-    settings, repository = GitOptions(**options), Repository.open(Path.cwd())
+    settings, repository = GitSettings(**options), Repository.open(Path.cwd())
     connection = connect(app, "lander")
     if app.is_json:
         connection = evolve(connection, echo=connection.note)

@@ -7,7 +7,7 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from itertools import pairwise
 from pathlib import Path
@@ -19,7 +19,7 @@ from cli.app import App, OutputClosed, discard
 from cli.client.link import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
-from cli.worker.git_options import GitOptions, git_options
+from cli.worker.git_options import git_options
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -27,7 +27,7 @@ from mesh.storage.worker_registry import registrations
 from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
-from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.settings import GitSettings
 from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Driver
 from mesh.worker.runner import Worker
@@ -106,7 +106,7 @@ def work(
             "--checks cannot be combined with --agent",
             hint="to run the required checks, use: mesh work -- mesh gate check",
         )
-    options, under = GitOptions(**more), under or linked_project()
+    options, under = GitSettings(**more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
         show_dry_run(app, agents.driver(app, words, model), {"under": under, "skills": skills})
@@ -120,17 +120,16 @@ def work(
         argv = options.with_absolute_script(words)
         driver = PlainDriver(argv, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
-    workspace = options.workspace(Path.cwd(), shell, under)
+    workspace, landing = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
     toolkit = Toolkit(driver, workspace, environment)
-    worker = Worker(toolkit, connection, task_filter, until_empty, breaker)
+    worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing)
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})
-    lander = workspace.lander if isinstance(workspace, GitWorkspace) else None
-    return _run(app, worker, jobs, lander.counts if lander else {})
+    return _run(app, worker, jobs)
 
 
 def connect(app: App, name: str = "worker") -> Connection:
@@ -191,7 +190,7 @@ def _accepted(
     return task_filter
 
 
-def _model_of(roles: list[dict[str, Any]], role: str) -> str | None:
+def _model_of(roles: Sequence[Mapping[str, Any]], role: str) -> str | None:
     models: dict[str, str | None] = {r["name"]: r["model"] for r in roles}
     if role not in models:
         raise UsageError(
@@ -200,12 +199,12 @@ def _model_of(roles: list[dict[str, Any]], role: str) -> str | None:
     return models[role] or None
 
 
-def _run(app: App, worker: Worker, jobs: int, landings: Mapping[str, int]) -> int:
+def _run(app: App, worker: Worker, jobs: int) -> int:
     with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
     if worker.failure is not None:
         raise worker.failure
-    counts = {**worker.counts, **landings}
+    counts = {**worker.counts, **(worker.landing.lander.counts if worker.landing else {})}
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
     try:
         app.done(counts, summary)

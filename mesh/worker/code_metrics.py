@@ -10,18 +10,16 @@ from __future__ import annotations
 
 import ast
 import shlex
-import subprocess
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from mesh.core.errors import Precondition
+from mesh.worker.shell import Shell, ShellResult, mask
 
-#: The time limit of a gate's command.
-RUN_S_MAX: Final = 3_600
 #: The final lines of a failing command's output that its finding includes.
 _LINES: Final = 20
 #: Markers that show that the line above a function is a comment, in C-like and other languages.
@@ -75,7 +73,9 @@ def functions_of(top: Path, files: Iterable[str]) -> list[Function]:
     return sorted(found, key=lambda function: (function.file, function.first))
 
 
-def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) -> Iterator[str]:
+def findings(
+    top: Path, gates: Sequence[Mapping[str, Any]], files: list[str], shell: Shell
+) -> Iterator[str]:
     """
     Run the quality checks *gates* on *files* below *top*; yield a message for each failure.
 
@@ -84,7 +84,9 @@ def findings(top: Path, gates: Sequence[Mapping[str, Any]], files: list[str]) ->
     # Run all commands first: one may write the report that another gate reads.
     for gate in gates:
         if gate.get("run"):
-            yield from (f"{gate['name']}: {finding}" for finding in _run(top, str(gate["run"])))
+            yield from (
+                f"{gate['name']}: {finding}" for finding in _run(top, str(gate["run"]), shell)
+            )
     for gate in gates:
         yield from (f"{gate['name']}: {finding}" for finding in _measured(top, gate, files))
 
@@ -112,25 +114,22 @@ def _measured(top: Path, gate: Mapping[str, Any], files: list[str]) -> Iterator[
         yield from _uncovered(top, report, int(gate["coverage"]), functions)
 
 
-def _run(top: Path, command: str) -> Iterator[str]:
+def _run(top: Path, command: str, shell: Shell) -> Iterator[str]:
     """Run a command without a shell; if it fails, yield the end of its output."""
     try:
-        done = subprocess.run(  # noqa: S603 - the gates' own command, which is what they are for
-            shlex.split(command),
-            cwd=top,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-            timeout=RUN_S_MAX,
-            check=False,
-        )
-    except (OSError, ValueError, subprocess.TimeoutExpired) as error:
-        yield f"`{command}` cannot be run: {error}"
+        result = shell.run(shlex.split(command), top)
+    except (OSError, ValueError, IndexError) as error:
+        yield mask(f"`{command}` cannot be run: {error}")
         return
-    if done.returncode:
-        last = " / ".join(done.stdout.strip().splitlines()[-_LINES:])[-2_000:]
-        yield f"`{command}` failed ({done.returncode}): {last}"
+    if result.has_failed:
+        yield failure(evolve(result, command=command))
+
+
+def failure(result: ShellResult) -> str:
+    """Return the finding for a command that failed."""
+    last = " / ".join(result.output.strip().splitlines()[-_LINES:])[-2_000:]
+    ending = result.ending if result.code is None else f"failed ({result.code})"
+    return f"`{mask(result.command)}` {ending}: {last}"
 
 
 def _undocumented(top: Path, functions: list[Function]) -> Iterator[str]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 from attrs import frozen
 
@@ -15,6 +16,9 @@ from mesh.core.sessions import Process
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home
 from mesh.worker import legacy_node
+from mesh.worker.results import Caller
+
+_T = TypeVar("_T")
 
 #: The pause between two tries doubles from the first value to the second.
 _RETRY_S_MIN: Final = 0.1
@@ -48,10 +52,21 @@ class Connection:
     #: Prints a message on standard error, once.
     note: Callable[[str], None]
 
-    def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
-        return self.retry(lambda: self.call_once(operation, arguments), until=self.stopping.is_set)
+    @property
+    def call(self) -> Caller:
+        return self._call
 
-    def retry(self, action: Callable[[], Any], *, until: Callable[[], bool]) -> Any:
+    @property
+    def call_once(self) -> Caller:
+        return self._call_once
+
+    def _call(
+        self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
+    ) -> Any:
+        send = partial(self._call_once, operation, arguments, timeout_s=timeout_s)
+        return self.retry(send, until=self.stopping.is_set)
+
+    def retry(self, action: Callable[[], _T], *, until: Callable[[], bool]) -> _T:
         """
         Retry *action* with backoff while the node is down or busy, and return its result.
 
@@ -69,7 +84,7 @@ class Connection:
             time.sleep(pause_s)
             pause_s = min(2 * pause_s, _RETRY_S_MAX)
 
-    def call_once(
+    def _call_once(
         self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
     ) -> Any:
         """Call *operation* on the node without retrying. Raises MeshError if it fails."""
@@ -79,7 +94,7 @@ class Connection:
             substitute = legacy_node.SUBSTITUTES.get(operation)
             if substitute is None or error.code != NotFound.code:
                 raise
-            return substitute(self.call_once, arguments)
+            return substitute(self._call_once, arguments)
 
     def request_arguments(self, operation: str, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """Return an operation's *arguments* without None values and with the caller's identity."""

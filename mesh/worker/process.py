@@ -18,6 +18,8 @@ from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
 from mesh.worker.protocols import Stream
 
+#: Variables that would point git at another repository, as they do inside a hook.
+REDIRECTING: Final = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 _READ_BYTES: Final = 64 * 1024
 _POLL_S: Final = 0.2
 #: Reads after the tree has ended. A process that escaped it could write for ever.
@@ -30,7 +32,7 @@ class SupervisedProcess:
 
     *marker* is put in its environment and must be unique among running commands: `terminate` ends
     every process that has it. *on_output* receives decoded text in the thread that calls `wait` or
-    `terminate`.
+    `terminate`. With *keeps_terminal* it stays in this session, so that it can prompt the user.
 
     Raises:
         OSError: The command could not be started.
@@ -45,6 +47,7 @@ class SupervisedProcess:
         marker: str,
         stdin: bytes = b"",
         on_output: Callable[[Stream, str], None],
+        keeps_terminal: bool = False,
     ) -> None:
         self._process = subprocess.Popen(  # noqa: S603 - the user's own command
             argv,
@@ -54,7 +57,7 @@ class SupervisedProcess:
             stderr=subprocess.PIPE,
             cwd=folder,
             env={**environment, "PWD": str(folder), WORKER_MARKER: marker},
-            start_new_session=True,
+            start_new_session=not keeps_terminal,
         )
         self.leader: Process = identity(self._process.pid)
         self._tree = ProcessTree.of_worker(marker, self.leader)

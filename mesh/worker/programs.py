@@ -1,15 +1,11 @@
-"""External programs: finding those that users name, and running git."""
+"""Finding the programs that users name."""
 
 from __future__ import annotations
 
 import shutil
-import subprocess
 from pathlib import Path
-from typing import Final
 
-from mesh.core.errors import NotFound, Precondition
-
-GIT: Final = shutil.which("git") or "git"
+from mesh.core.errors import NotFound
 
 
 def find_program(name: str) -> str:
@@ -33,21 +29,3 @@ def find_program(name: str) -> str:
             hint=f"to run the file in this folder, use ./{name}",
         )
     raise NotFound(f"{name!r:.200} is not executable", hint="make it executable with `chmod +x`")
-
-
-def git(*arguments: str) -> str:
-    """
-    Run git with these arguments and return its output.
-
-    Raises:
-        Precondition: Git failed, for example outside a repository.
-    """
-    done = subprocess.run(  # noqa: S603 - git, with our own arguments
-        (GIT, *arguments), capture_output=True, text=True, errors="replace", check=False
-    )
-    if done.returncode:
-        errors = done.stderr.strip().splitlines() or ["no error message"]
-        raise Precondition(
-            f"git {arguments[0]} failed: {errors[-1]}", hint="run this command in a git repository"
-        )
-    return done.stdout.strip()

@@ -26,6 +26,7 @@ from attrs import field, frozen
 
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
+    from mesh.worker.results import Caller
 
 Stream = Literal["stdout", "stderr"]
 
@@ -107,9 +108,10 @@ class Client(Protocol):
     def session(self) -> str:
         """The agent name (session) under which this worker thread claims tasks."""
 
-    def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
+    @property
+    def call(self) -> Caller:
         """
-        Call *operation* on the node as this worker, waiting while the node is down or busy.
+        Calls an operation as this worker, waiting while the node is down or busy.
 
         Arguments that are None are left out.
 
@@ -117,10 +119,9 @@ class Client(Protocol):
             MeshError: The node refused it, or the worker is stopping and the node is unreachable.
         """
 
-    def call_once(
-        self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None
-    ) -> Any:
-        """Call *operation* on the node without retrying, for calls that may keep failing."""
+    @property
+    def call_once(self) -> Caller:
+        """Calls an operation without retrying, for calls that may keep failing."""
 
     def echo(self, line: str) -> None:
         """Print a line to the standard output of `mesh work`."""
@@ -221,11 +222,3 @@ class Workspace(Protocol):
         """Filters that limit a worker's claims to tasks it can run here, such as by repository."""
 
     def prepare(self, assignment: Assignment) -> Checkout: ...
-
-    def between_tasks(self, client: Client) -> bool:
-        """
-        Do background work, such as merging finished tasks; return whether more is expected.
-
-        If so, `mesh work --until-empty` keeps waiting. Called after each attempt and every few
-        seconds while any of the worker's threads is idle, by one thread at a time.
-        """

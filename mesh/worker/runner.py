@@ -15,7 +15,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve, field
 
@@ -28,15 +28,19 @@ from mesh.storage.worker_registry import Registration
 from mesh.worker.breaker import Breaker
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
+from mesh.worker.git.landing_job import LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.protocols import Assignment, Fault, Outcome, Report
 
+if TYPE_CHECKING:
+    from mesh.features.tasks.worker_queue import WorkerClaim
+
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0
-#: How often the workspace may do other work, and a waiting job with `--until-empty` checks back.
+#: How often the lander looks at the queue, and a waiting job with `--until-empty` checks back.
 _IDLE_S: Final = 2.0
 _TICK_S: Final = 0.2
-#: How long a shutdown waits for idle jobs, and for the workspace's other work.
+#: How long a shutdown waits for idle jobs, and for the lander.
 _SHUTDOWN_S_MAX: Final = 3.0
 _SKIPPED_MAX: Final = 256
 
@@ -63,6 +67,7 @@ class Worker:
     Attributes:
         connection: For calls that belong to no job. Its `stopping` event stops the worker.
         task_filter: The filter arguments that select which tasks to claim.
+        landing: Lands deliveries, with `--land`.
         failure: The error that has ended the worker, if any.
         counts: The number of attempts by outcome.
     """
@@ -72,6 +77,7 @@ class Worker:
     task_filter: Mapping[str, Any]
     until_empty: bool
     breaker: Breaker
+    landing: LandingJob | None = None
     failure: MeshError | None = None
     counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
     _folder: Path = field(factory=Path.cwd)
@@ -82,7 +88,7 @@ class Worker:
     _busy: set[str] = field(factory=set)
     #: Tasks that this worker passes over, each until a monotonic time.
     _skipped: dict[str, float] = field(factory=dict)
-    _between_tasks: threading.Lock = field(factory=threading.Lock)
+    _landing_lock: threading.Lock = field(factory=threading.Lock)
     _attempt_ended: threading.Event = field(factory=threading.Event)
 
     def job_connections(self, jobs: int) -> list[Connection]:
@@ -101,7 +107,8 @@ class Worker:
         self.toolkit.watchdog.guard(self.connection.session)
         try:
             threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
-            self._start(self._do_other_work)
+            if self.landing is not None:
+                self._start(self._keep_landing)
             self._monitor(threads, registration)
             self._shut_down(threads)
         finally:
@@ -159,7 +166,7 @@ class Worker:
                 if time.monotonic() < deadline_s:
                     self._cancel_claim_waits()
                 thread.join(_TICK_S)
-        while not self._between_tasks.acquire(timeout=_SHUTDOWN_S_MAX):
+        while not self._landing_lock.acquire(timeout=_SHUTDOWN_S_MAX):
             if self.connection.stopping.is_set():
                 break
 
@@ -178,12 +185,14 @@ class Worker:
                 if claim["empty"] and self._is_finished(job):
                     return
                 continue
+            held = task["claim"]
+            assert held is not None
             with self._lock:
                 # The same claim comes back if the node has refused to end it.
-                is_new = task["claim"]["token"] != last_token
+                is_new = held["token"] != last_token
                 may_start = is_new and self.breaker.admits(job.session, time.time())
                 self._busy.add(job.session)
-            assignment = Assignment(task, task["claim"]["attempt"], job)
+            assignment = Assignment(task, held["attempt"], job)
             try:
                 if may_start and not self._closing.is_set():
                     self._attempt(job, assignment, claim)
@@ -192,11 +201,11 @@ class Worker:
                     OutcomeSender(job, assignment, unused, self._folder, has_run=False).run()
             finally:
                 self._busy.discard(job.session)
-            last_token = task["claim"]["token"]
+            last_token = held["token"]
             if not is_new:
                 self._closing.wait(_IDLE_S)
 
-    def _next_claim(self, job: Connection) -> Mapping[str, Any]:
+    def _next_claim(self, job: Connection) -> WorkerClaim:
         """
         Ask the node to claim the next task, first waiting out any pause after repeated failures.
 
@@ -220,14 +229,15 @@ class Worker:
                 del self.breaker.suspects[:-1]
         return self._claim(job, skipped, min(wait_s, _WAIT_S))
 
-    def _claim(self, job: Connection, skip: list[str], wait_s: float) -> Mapping[str, Any]:
+    def _claim(self, job: Connection, skip: list[str], wait_s: float) -> WorkerClaim:
         options = {"seconds": wait_s, "until_empty": self.until_empty, "skip": skip}
         arguments = {**self.task_filter, **options}
-        call = partial(
-            job.call_once, "worker_claim", arguments, timeout_s=wait_s + RESPONSE_TIMEOUT_S
-        )
+        timeout_s = wait_s + RESPONSE_TIMEOUT_S
         try:
-            claim: Mapping[str, Any] = job.retry(call, until=self._closing.is_set)
+            claim = job.retry(
+                lambda: job.call_once("worker_claim", arguments, timeout_s=timeout_s),
+                until=self._closing.is_set,
+            )
         except MeshError as error:
             if error.code != MeshError.code:
                 raise
@@ -237,7 +247,7 @@ class Worker:
             return {"task": None, "empty": False}
         return claim
 
-    def _attempt(self, job: Connection, assignment: Assignment, claim: Mapping[str, Any]) -> None:
+    def _attempt(self, job: Connection, assignment: Assignment, claim: WorkerClaim) -> None:
         task, began_s = assignment.task, time.monotonic()
         execution = Execution(self.toolkit, job, assignment)
         report = execution.run()
@@ -287,7 +297,7 @@ class Worker:
             return f"paused until {resume_at:%a %H:%M}: {_last_line(report.text)}"
         return f"paused, retrying at growing intervals: {_last_line(report.text)}"
 
-    # -- between tasks --------------------------------------------------------------------------
+    # -- landing --------------------------------------------------------------------------------
 
     def _is_empty(self, job: Connection) -> bool:
         backlog = job.call("backlog", self.task_filter)
@@ -299,25 +309,25 @@ class Worker:
 
         A merge may complete a task and so unblock others.
         """
-        if self._other_work():
+        if self._land():
             self._closing.wait(_IDLE_S)
             return False
         return self._is_empty(job)
 
-    def _other_work(self) -> bool:
-        with self._between_tasks:
-            if self._closing.is_set():
+    def _land(self) -> bool:
+        with self._landing_lock:
+            if self.landing is None or self._closing.is_set():
                 return False
             try:
-                return self.toolkit.workspace.between_tasks(self.connection)
+                return self.landing.step(self.connection)
             except (MeshError, OSError) as error:
-                self.connection.note(f"between tasks: {error}")
+                self.connection.note(f"landing: {error}")
                 return False
 
-    def _do_other_work(self) -> None:
+    def _keep_landing(self) -> None:
         while not self._closing.is_set():
             self._attempt_ended.clear()
-            self._other_work()
+            self._land()
             self._attempt_ended.wait(_IDLE_S)
 
 

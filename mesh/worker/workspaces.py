@@ -8,7 +8,7 @@ from typing import Any
 
 from attrs import field, frozen
 
-from mesh.worker.protocols import Assignment, Client, Report
+from mesh.worker.protocols import Assignment, Report
 
 
 @frozen
@@ -26,9 +26,6 @@ class SharedFolder:
 
     def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002
         return self
-
-    def between_tasks(self, client: Client) -> bool:  # noqa: ARG002
-        return False
 
     def checkpoint(self) -> None:
         pass

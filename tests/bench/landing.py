@@ -14,7 +14,7 @@ from typing import Final
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
 from mesh.worker.connection import Connection
-from mesh.worker.git.shell import Shell
+from mesh.worker.shell import Shell
 from tests.bench.measure import Results, Row, timed
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, Worker, clone, make_origin, sh

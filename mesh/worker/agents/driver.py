@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -14,9 +13,11 @@ from typing import Any, Final
 
 from attrs import define, evolve, field, frozen
 
+from mesh.core.errors import MeshError
 from mesh.worker.agents import claude, codex, gemini, opencode
 from mesh.worker.agents.prompt import render
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript
+from mesh.worker.git.process import Git
 from mesh.worker.plain import Tail, brief_of
 from mesh.worker.protocols import (
     Abort,
@@ -80,11 +81,8 @@ class AgentDriver:
 
 
 def _git_folders(folder: Path) -> tuple[Path, ...]:
-    argv = ("git", "rev-parse", "--git-common-dir", "--git-dir")
-    with suppress(OSError, subprocess.SubprocessError):
-        output = subprocess.check_output(  # noqa: S603 - fixed arguments
-            argv, cwd=folder, text=True, stderr=subprocess.DEVNULL, timeout=30
-        )
+    with suppress(MeshError):
+        output = Git(folder)("rev-parse", "--git-common-dir", "--git-dir")
         return tuple(dict.fromkeys((folder / line).resolve() for line in output.splitlines()))
     return ()
 

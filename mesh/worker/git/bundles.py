@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
@@ -23,6 +23,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:
+    from mesh.features.files.views import FileView
     from mesh.features.landing.role import RoleView, Segment
 
 #: Bundles in the target's chain. At this length, all but the first are replaced by one.
@@ -49,15 +50,13 @@ class BundleRemote:
         """The remote-tracking ref that mirrors the target branch in this clone."""
         return f"refs/remotes/{VIA_MESH}/{self.branch}"
 
-    def call(self, client: Client, operation: str, **arguments: Any) -> Any:
-        """Call a node *operation*, passing it this repository's id and the target branch."""
-        return client.call(
-            operation, {"repository": self._identity, "branch": self.branch, **arguments}
-        )
+    @property
+    def target(self) -> dict[str, str]:
+        """The arguments by which the `lander_*` operations identify the target."""
+        return {"repository": self._identity, "branch": self.branch}
 
     def role(self, client: Client) -> RoleView:
-        role: RoleView = self.call(client, "lander_show")
-        return role
+        return client.call("lander_show", self.target)
 
     # -- the target ------------------------------------------------------------------------------
 
@@ -90,7 +89,7 @@ class BundleRemote:
         kept = segments[:1] if len(segments) >= SEGMENTS_MAX else segments
         added = self._attach(client, role["folder"], commit, kept[-1]["commit"], pin=True)
         advance = {"onto": onto, "commit": commit, "file": added, "keep": len(kept)}
-        if not self.call(client, "lander_advance", **advance)["advanced"]:
+        if not client.call("lander_advance", {**self.target, **advance})["advanced"]:
             return False
         self.repository.set_reference(self.mirror, commit)
         for replaced in segments[len(kept) :]:
@@ -105,7 +104,8 @@ class BundleRemote:
         Return the record of which node is in charge and what it has published. A node that was not
         in charge before continues from the newest commit of the branch that this clone can obtain.
         """
-        role: RoleView = self.call(client, "lander_assume", take_over=take_over)
+        arguments = {**self.target, "take_over": take_over}
+        role = client.call("lander_assume", arguments)
         if role["is_mine"]:
             return role
         with suppress(Unavailable):
@@ -118,7 +118,7 @@ class BundleRemote:
                 "the repository's history is not shared through the mesh, so every clone needs "
                 f"commit {tip[:12]}: {error.message}"
             )
-        self.call(client, "lander_assume", take_over=take_over, commit=tip, file=file)
+        client.call("lander_assume", {**arguments, "commit": tip, "file": file})
         self.repository.set_reference(self.mirror, tip)
         return self.role(client)
 
@@ -185,7 +185,7 @@ class BundleRemote:
         If another machine takes over merging into the target branch, it may have to redo the merge.
         """
 
-    def _bundles(self, client: Client, task: str) -> list[Any]:
+    def _bundles(self, client: Client, task: str) -> list[FileView]:
         files = client.call("file_list", {"node": task, "role": _ROLE})
         return [file for file in files if file["state"] == "available"]
 

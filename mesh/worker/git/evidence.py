@@ -9,8 +9,8 @@ from typing import Final
 
 from mesh.core.errors import MeshError
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.shell import ShellResult, mask
 from mesh.worker.protocols import Client
+from mesh.worker.shell import ShellResult, mask
 
 #: A longer patch is cut off at the end of a line.
 PATCH_BYTES_MAX: Final = 1024 * 1024

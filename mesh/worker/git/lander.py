@@ -15,8 +15,8 @@ from mesh.worker.git import evidence
 from mesh.worker.git.merge import Merged, Merger, Rejected, Unchanged, find_landing, merge_message
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.shell import mask
 from mesh.worker.protocols import Client
+from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
@@ -61,7 +61,7 @@ class Lander:
         return {task: obstacle.error for task, obstacle in self._obstacles.items()}
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
-        queue: list[QueuedDelivery] = client.call("landing_queue", self.selection)
+        queue = client.call("landing_queue", self.selection)
         waiting = {delivery["id"] for delivery in queue}
         self._obstacles = {
             task: obstacle for task, obstacle in self._obstacles.items() if task in waiting

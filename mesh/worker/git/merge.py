@@ -8,11 +8,12 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.errors import Precondition
-from mesh.worker.git.process import MECHANICAL, GitError
+from mesh.worker.git.preparation import prepare
+from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.shell import Shell, ShellResult, mask
 from mesh.worker.git.task_branch import name_files, one_line
 from mesh.worker.git.worktree import Worktree, unresolved_files
+from mesh.worker.shell import Shell, ShellResult, mask
 
 _TRAILER: Final = "Mesh-Task"
 #: Shell exit codes for a program that is missing or not executable.
@@ -139,12 +140,8 @@ class Merger:
     def _run_check(self) -> ShellResult | None:
         if self.check is None:
             return None
-        try:
-            self.worktree.update_submodules()
-        except GitError as error:
-            return ShellResult("git submodule update", 1, error.message)
-        if self.setup and (setup := self.shell.run(self.setup, self.worktree.folder)).has_failed:
-            return setup
+        if failed := prepare(self.worktree, self.shell, self.setup):
+            return failed
         return self.shell.run(self.check, self.worktree.folder)
 
     def _reset(self, tip: str) -> None:

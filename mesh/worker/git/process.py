@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import subprocess
 from collections.abc import Mapping
@@ -15,8 +16,9 @@ from attrs import evolve, field, frozen
 
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.observe.process_tree import WORKER_MARKER
-from mesh.worker.programs import GIT
+from mesh.worker.process import REDIRECTING
 
+GIT: Final = shutil.which("git") or "git"
 #: Time limit for a command that may use the network.
 NETWORK_S_MAX: Final = 120.0
 #: Options for mechanical steps, whose outcome must not depend on the user's hooks and settings.
@@ -26,8 +28,6 @@ MECHANICAL: Final = (
     *("-c", "submodule.recurse=false"),
     *("-c", "maintenance.auto=false"),
 )
-#: Variables that would point git at another repository, as they do inside a hook.
-REDIRECTING: Final = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 _COMMIT_ID: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 _ERROR_CHARACTERS_MAX: Final = 600
 

@@ -61,7 +61,7 @@ class RoleHolder:
         Only one machine may merge into the branch. One that was replaced while disconnected keeps
         merging into its own copy, so those merges must be redone here.
         """
-        landings = self.remote.call(client, "lander_audit")
+        landings = client.call("lander_audit", self.remote.target)
         if not landings:
             return
         history = set(self.remote.repository.git("rev-list", self.remote.fetch(client)).split())

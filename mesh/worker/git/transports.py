@@ -22,12 +22,12 @@ def fetch_delivery(repository: Repository, client: Client, task: str, commit: st
     It comes from wherever that agent uploaded it: a git remote, or a git bundle stored in the mesh.
     """
     change = client.call("diff", {"node": task})
-    if not repository.is_branch_name(change["target"]):
+    via, target = change["via"], change["target"]
+    if target is None or not repository.is_branch_name(target):
         return False
     # Remotes can have other names in this clone, and only its own settings say where they are.
-    is_known = change["via"] in {VIA_MESH, *repository.git("remote").split("\n")}
-    remote = open_remote(
-        repository, change["via"] if is_known else DEFAULT_REMOTE, change["target"]
-    )
+    if via is None or via not in {VIA_MESH, *repository.git("remote").split("\n")}:
+        via = DEFAULT_REMOTE
+    remote = open_remote(repository, via, target)
     remote.fetch(client)
     return remote.obtain(client, task, commit)

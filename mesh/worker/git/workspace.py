@@ -1,35 +1,29 @@
-"""The workspace of `mesh work --worktree`: one worktree per attempt, and landing in between."""
+"""The workspace of `mesh work --worktree`: one worktree per attempt."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from attrs import define, field
 
-from mesh.core.errors import MeshError, Unavailable
+from mesh.core.errors import Unavailable
 from mesh.worker.git import local_files
-from mesh.worker.git.checkout import UNPUBLISHED, WORKED, GitCheckout
-from mesh.worker.git.lander import Lander
+from mesh.worker.git.checkout import GitCheckout
+from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import GitError
-from mesh.worker.git.remote import VIA_MESH, Remote
-from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.shell import Shell
+from mesh.worker.git.remote import Remote
+from mesh.worker.git.repository import Repository
 from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
 from mesh.worker.git.worktree import Worktree, unresolved_files
-from mesh.worker.protocols import Abort, Assignment, Client, Outcome, Report
-
-if TYPE_CHECKING:
-    from mesh.features.landing.changes import StartingPoint
+from mesh.worker.protocols import Abort, Assignment, Outcome, Report
+from mesh.worker.shell import Shell
 
 #: How long this worker passes over a task whose commits it lacks. It doubles up to the limit.
 SKIP_S: Final = 5.0
 SKIP_S_MAX: Final = 300.0
-#: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
-STALL_S: Final = 30.0
 
 
 @define
@@ -40,27 +34,22 @@ class GitWorkspace:
     Attributes:
         identity: The repository's root commit, if known.
         setup: A shell command that prepares each new worktree.
-        lander: Merges finished tasks, with `--land`. Without it, no commit leaves the machine.
+        remote: Exchanges commits, with `--land`. Without it, no commit leaves the machine.
+        is_checked: Whether deliveries must pass a check before they land.
     """
 
     repository: Repository
     identity: str | None
     shell: Shell
     setup: str | None = None
-    lander: Lander | None = None
+    remote: Remote | None = None
+    is_checked: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
-    _queue: list[str] = field(factory=list)
-    _stall_deadline_s: float = 0.0
-    _swept: str | None = None
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
         return {"repository": self.identity}
-
-    @property
-    def remote(self) -> Remote | None:
-        return None if self.lander is None else self.lander.remote
 
     def prepare(self, assignment: Assignment) -> GitCheckout:
         task = assignment.task["id"]
@@ -82,8 +71,6 @@ class GitWorkspace:
 
         The task uses up no retry, and this worker skips it for a growing interval.
         """
-        if task not in self._skipped:
-            self._stall_deadline_s = time.monotonic() + STALL_S
         pause_s = self._skipped[task] = min(SKIP_S_MAX, 2 * self._skipped.get(task, SKIP_S / 2))
         text = f"{error.message} — {error.hint}" if error.hint else error.message
         return Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=pause_s)
@@ -91,10 +78,9 @@ class GitWorkspace:
     def _open(self, assignment: Assignment) -> GitCheckout:
         task, client = assignment.task, assignment.client
         arguments: dict[str, Any] = {"node": task["id"], "repository": self.identity}
-        if self.lander is not None:
-            remote, check = self.lander.remote, self.lander.merger.check
-            arguments |= {"target": remote.branch, "via": remote.via, "checked": check is not None}
-        starting_point: StartingPoint = client.call("change_begin", arguments)
+        if (remote := self.remote) is not None:
+            arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
+        starting_point = client.call("change_begin", arguments)
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)
         branch = start.branch
@@ -128,72 +114,11 @@ class GitWorkspace:
         *may_fail* ignores failures, which merge conflicts can cause; the agent must still run to
         resolve them.
         """
-        worktree = branch.worktree
-        local_files.copy_in(worktree)
-        try:
-            worktree.update_submodules()
-        except GitError:
-            if not may_fail:
-                raise
-        if (
-            self.setup
-            and (run := self.shell.run(self.setup, worktree.folder)).has_failed
-            and not may_fail
-        ):
-            raise GitError(f"the set-up command {run.ending}: {run.output[-1_000:].strip()}")
-
-    # -- between tasks ---------------------------------------------------------------------------
-
-    def between_tasks(self, client: Client) -> bool:
-        lander = self.lander
-        if lander is None:
-            return False
-        self._publish_pending(client, lander.remote)
-        is_lander = lander.remote.via != VIA_MESH
-        queue = lander.land_all(client) if is_lander else lander.queue(client)
-        now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
-        if waiting != self._queue:
-            self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
-        self._delete_landed_branches(client, lander.remote)
-        if any(delivery["is_held"] for delivery in queue):
-            self._stall_deadline_s = now_s + STALL_S
-        may_progress = set(waiting) - set(lander.obstacles) or self._skipped
-        return bool(may_progress) and now_s < self._stall_deadline_s
-
-    def _publish_pending(self, client: Client, remote: Remote) -> None:
-        """Send to *remote* the task commits that could not be sent earlier, as when offline."""
-        folder = f"{UNPUBLISHED}/{remote.via}/"
-        for reference, commit in self.repository.references(folder).items():
-            branch = reference.removeprefix(folder)
-            task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            with suppress(MeshError), self.repository.lock(task, wait=False):
-                if not self.repository.contains(remote.fetch(client), commit):
-                    remote.publish(client, task, branch, commit)
-                self.repository.git("update-ref", "-d", reference, commit)
-
-    def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
-        """Delete the local branches of tasks that this clone worked on, once they are merged."""
-        repository, worked = self.repository, self.repository.references(f"{WORKED}/")
-        state = f"{self._queue} {worked}"
-        if not worked or state == self._swept:
-            return
-        self._swept = state
-        try:
-            tip = remote.fetch(client)
-        except MeshError:
-            return
-        for reference in repository.references("refs/heads/mesh/", merged_into=tip):
-            task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
-            if f"{WORKED}/{task}" in worked:
-                with (
-                    suppress(Busy),
-                    repository.lock(task, wait=False),
-                    repository.lock("worktrees"),
-                ):
-                    # `git branch` refuses a branch that is checked out.
-                    is_merged = repository.contains(tip, reference)
-                    if is_merged and repository.git.succeeds("branch", "-D", reference[11:]):
-                        repository.git("update-ref", "-d", f"{WORKED}/{task}")
+        local_files.copy_in(branch.worktree)
+        failed = prepare(branch.worktree, self.shell, self.setup)
+        if failed and not may_fail:
+            step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
+            raise GitError(f"{step} {failed.ending}: {failed.output[-1_000:].strip()}")
 
 
 def _briefing(start: Start, conflicts: list[str]) -> str:

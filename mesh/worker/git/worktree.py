@@ -21,7 +21,7 @@ _PATHS_MAX: Final = 500
 
 @frozen
 class Worktree:
-    """A linked git worktree below `.worktrees`, which may not exist yet. Callers must lock it."""
+    """A linked git worktree, which may not exist yet. Callers must lock it."""
 
     repository: Repository
     folder: Path

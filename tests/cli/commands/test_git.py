@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from mesh.observe.masking import HIDDEN
 from mesh.worker.git import hooks
 from mesh.worker.git.repository import Repository
 from tests.cli.machine import ROOT, Machine
@@ -160,3 +161,15 @@ def test_an_installation_of_the_last_release_is_undone(repository: Path) -> None
     hooks.install(Repository.open(repository), "mesh", [])
     assert (folder / "pre-commit").read_text() == "#!/bin/sh\necho mine\n"
     assert not (folder / "pre-commit.before-mesh").exists()
+
+
+def test_the_hook_masks_secrets_and_ends_what_its_check_started(
+    running: Machine, repository: Path, git: Git, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("DEPLOY_TOKEN", "made-up-value-123456")
+    (repository / "check").write_text("#!/bin/sh\nsleep 600 &\necho with $DEPLOY_TOKEN; exit 1\n")
+    running.ok("install-hooks", "--", "./check", cwd=repository)
+    git("add", ".")
+    assert git("commit", "-m", "x").returncode == 1
+    (task,) = running.ok("list", "--kind", "task")
+    assert running.ok("show", task["id"])["fields"]["description"].strip() == f"with {HIDDEN}"

@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.gate_check import _checkout
-from mesh.worker.code_metrics import findings, functions_of, read_lcov
+from mesh.core.errors import Unavailable
+from mesh.observe.masking import HIDDEN
+from mesh.observe.processes import inspect_process
+from mesh.worker.code_metrics import functions_of, read_lcov
+from mesh.worker.gates import run_gates
 from tests.cli.commands.test_git import Git, git, repository
 from tests.cli.machine import Machine
 
@@ -77,7 +80,7 @@ def test_uncovered_function_is_rejected_by_name_and_the_fix_completes(
     assert view["status"] == "completed"
     assert view["result"]["text"] == "the shop, tested"
     assert running.ok("gate", "list")["unattested"] == []
-    assert "mesh-gate" not in git("worktree", "list").stdout
+    assert "mesh-check" not in git("worktree", "list").stdout
 
 
 def test_worker_can_run_the_gates_before_delivering(running: Machine, repository: Path) -> None:
@@ -95,12 +98,46 @@ def test_worker_can_run_the_gates_before_delivering(running: Machine, repository
     assert running.run("done", task).returncode == 5, "it was never claimed"
 
 
-def test_work_without_git_is_checked_in_place(
+def test_work_without_git_is_checked_in_place(tmp_path: Path) -> None:
+    gates = [{"name": "here", "run": "test -e marker"}]
+    assert run_gates(tmp_path, None, gates, []) == ["here: `test -e marker` failed (1): "]
+    (tmp_path / "marker").touch()
+    assert run_gates(tmp_path, None, gates, []) == []
+
+
+def test_a_gate_masks_secrets_and_ends_what_it_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.chdir(tmp_path)
-    with _checkout(None) as top:
-        assert top == tmp_path
+    monkeypatch.setenv("DEPLOY_TOKEN", "made-up-value-123456")
+    script = "sh -c 'sleep 600 & echo $! > pid; echo with $DEPLOY_TOKEN; exit 1'"
+    (finding,) = run_gates(tmp_path, None, [{"name": "t", "run": script}], [])
+    assert finding.endswith(f"with {HIDDEN}")
+    helper = inspect_process(int((tmp_path / "pid").read_text()))
+    assert helper is None or helper.is_over
+
+
+def test_a_gate_runs_in_a_prepared_worktree_under_the_time_limit(
+    repository: Path, git: Git
+) -> None:
+    git("add", "-A")
+    git("commit", "-m", "base")
+    (repository / "breaks-setup").touch()
+    git("add", "-A")
+    git("commit", "-m", "bad")
+    bad, good = git("rev-parse", "HEAD", "HEAD~").stdout.split()
+    git("checkout", good)
+    git("config", "mesh.setup", "test ! -e breaks-setup && touch installed")
+    gates = [{"name": "t", "run": "test -e installed"}]
+    assert run_gates(repository, good, gates, []) == []
+    assert run_gates(repository, bad, gates, [])[0].startswith("set-up: ")
+    git("config", "mesh.setup", "false")
+    with pytest.raises(Unavailable):
+        run_gates(repository, good, gates, [])
+    git("config", "mesh.checkTimeout", "1")
+    assert run_gates(repository, None, [{"name": "t", "run": "sleep 600"}], []) == [
+        "t: `sleep 600` timed out: "
+    ]
+    assert git("worktree", "list").stdout.count("\n") == 1
 
 
 C = """
@@ -122,19 +159,20 @@ def test_other_languages_are_measured_alike(tmp_path: Path) -> None:
     files = ["a.c", "notes.txt", "gone.c", "../secret.c", str(tmp_path.parent / "secret.c")]
     assert [item.name for item in functions_of(tmp_path, files)] == ["add", "choose"]
     gate = {"name": "c", "complexity": 3, "lines": 3, "documented": True}
-    assert list(findings(tmp_path, [gate], files)) == [
+    assert run_gates(tmp_path, None, [gate], files) == [
         "c: choose (a.c:5) has a complexity of 5; the limit is 3",
         "c: choose (a.c:5) has 5 lines; the limit is 3",
         "c: choose (a.c:5) is not documented",
     ]
     (tmp_path / "x.info").write_text(f"SF:{tmp_path}/a.c\nDA:3,2\nDA:6,0\nDA:9,0\nend_of_record\n")
-    found = list(findings(tmp_path, [{"name": "c", "coverage": 95, "report": "x.info"}], files))
+    found = run_gates(tmp_path, None, [{"name": "c", "coverage": 95, "report": "x.info"}], files)
     assert found == [
         "c: choose (a.c:5) is not covered: no test runs it",
         "c: a.c: 33 % of the lines are covered; the minimum is 95 %",
     ]
-    assert "no coverage report" in next(
-        findings(tmp_path, [{"name": "c", "coverage": 95, "report": "y"}], files)
+    assert (
+        "no coverage report"
+        in run_gates(tmp_path, None, [{"name": "c", "coverage": 95, "report": "y"}], files)[0]
     )
 
 

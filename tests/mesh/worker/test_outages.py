@@ -32,7 +32,7 @@ def deliver(
             raise answer
         return {"state": answer}
 
-    monkeypatch.setattr(Connection, "call_once", call_once)
+    monkeypatch.setattr(Connection, "_call_once", call_once)
     connection = Connection(Home(home), identity(os.getpid()), "s", threading.Event(), print, print)
     task: Any = {"id": "task", "short": "task"}
     report = Report(Outcome.DONE, "result", records=(Call("usage_record", {}),))

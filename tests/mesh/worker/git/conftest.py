@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesh.worker.git import lander, server
-from mesh.worker.git.shell import Shell
+from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import (
     ENVIRONMENT,
     Nodes,
@@ -45,7 +45,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 
 @pytest.fixture
 def worker(origin: Path, nodes: Nodes) -> Iterator[Workers]:
-    """Make a worker with a session and a clone of that name; the options are `GitOptions`."""
+    """Make a worker with a session and a clone of that name; the options are `GitSettings`."""
     with closing(Shell(60)) as shell:
 
         def make(name: str = "one", node: str = "anna", **options: Any) -> Worker:

@@ -39,5 +39,5 @@ def dying(function: Callable[..., Any], left: list[int]) -> Callable[..., Any]:
 if __name__ == "__main__":
     left = [int(sys.argv.pop(1))]
     Git.run = dying(Git.run, left)
-    Connection.call_once = dying(Connection.call_once, left)
+    Connection._call_once = dying(Connection._call_once, left)
     sys.exit(main())

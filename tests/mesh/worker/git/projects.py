@@ -15,17 +15,18 @@ from typing import Any
 import trio
 from attrs import define, field
 
-from cli.worker.git_options import GitOptions
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.lander import Lander
+from mesh.worker.git.landing_job import LandingJob
 from mesh.worker.git.process import Git
 from mesh.worker.git.role import RoleHolder
-from mesh.worker.git.shell import Shell
+from mesh.worker.git.settings import GitSettings
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.protocols import Assignment, Outcome, Report
+from mesh.worker.shell import Shell
 from tests.mesh.features.members import Member, Members, mesh_of
 
 #: Environment variables that isolate git from the user's own settings.
@@ -172,17 +173,18 @@ class Worker:
     client: Client
     clone: Path
     workspace: GitWorkspace
+    landing: LandingJob | None
 
     @classmethod
     def of(cls, client: Client, folder: Path, shell: Shell, **options: Any) -> Worker:
-        workspace = GitOptions(worktree=True, **options).workspace(folder, shell, None)
+        workspace, landing = GitSettings(worktree=True, **options).workspace(folder, shell, None)
         assert isinstance(workspace, GitWorkspace)
-        return cls(client, folder, workspace)
+        return cls(client, folder, workspace, landing)
 
     @property
     def lander(self) -> Lander:
-        assert self.workspace.lander is not None
-        return self.workspace.lander
+        assert self.landing is not None
+        return self.landing.lander
 
     def begin(self, task: str) -> GitCheckout:
         claimed = self.client.call("claim", {"node": task})

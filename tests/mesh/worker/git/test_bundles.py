@@ -25,7 +25,7 @@ def test_commits_travel_as_a_short_chain_of_bundles(
     for number in range(4):
         task = member.client.new(f"Task {number}")
         member.do(task, f"test -e unpushed; echo {number} >> shared")
-        assert member.workspace.between_tasks(member.client) is True
+        assert member.landing.step(member.client) is True
         assert member.client.stage(task) == "landing", "only the holder of the role lands"
         lander.land()
     holder.maintain(lander.client)

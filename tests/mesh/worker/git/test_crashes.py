@@ -17,7 +17,7 @@ import pytest
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
 from mesh.worker.connection import Connection
-from mesh.worker.git.shell import Shell
+from mesh.worker.shell import Shell
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import Worker, clone, landed_titles, sh
 

@@ -35,7 +35,7 @@ def test_a_task_is_done_only_when_it_has_landed(worker: Workers, origin: Path) -
     other.land()
     other.do(second, "cp first second")
     for member in (worker_a, other):
-        member.workspace.between_tasks(member.client)
+        member.landing.step(member.client)
     assert landed_titles(origin) == ["First", "Second"]
     assert worker_a.client.stage(second) == "done"
     for repository in (origin, worker_a.clone, other.clone):
@@ -149,13 +149,13 @@ def test_offline_work_waits_and_is_published_later(worker: Workers, origin: Path
     sh(member.clone, "git remote set-url origin ../unplugged")
     for task in tasks:
         member.do(task, f"touch {task}")
-    assert member.workspace.between_tasks(member.client) is False
+    assert member.landing.step(member.client) is False
     other.land()
     assert "has not been pushed" in other.lander.obstacles[tasks[0]].message
     assert [member.client.stage(task) for task in tasks] == ["landing", "landing"]
     sh(member.clone, "git remote set-url origin ../origin.git")
     with member.workspace.repository.lock("landing"):
-        member.workspace.between_tasks(member.client)
+        member.landing.step(member.client)
     other.land()
     assert landed_titles(origin) == ["a", "b"]
 

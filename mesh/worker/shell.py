@@ -1,10 +1,12 @@
-"""Running the user's set-up and check commands."""
+"""The one runner for the commands that judge work: checks, set-up, gates and the commit hook."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import threading
 import time
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -12,15 +14,15 @@ from attrs import field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
-from mesh.worker.git.process import REDIRECTING
 from mesh.worker.plain import Tail
-from mesh.worker.process import SupervisedProcess
+from mesh.worker.process import REDIRECTING, SupervisedProcess
+from mesh.worker.protocols import Stream
 from mesh.worker.watchdog import Watchdog
 
 #: The end of a command's output that is kept.
 OUTPUT_BYTES_MAX: Final = 256 * 1024
 #: The default time limit of one command.
-TIMEOUT_S: Final = 1_800
+TIMEOUT_S: Final = 3_600
 
 
 def mask(text: str) -> str:
@@ -30,7 +32,7 @@ def mask(text: str) -> str:
 
 @frozen
 class ShellResult:
-    """The exit code and output, secrets hidden, of a shell command; *code* is None on timeout."""
+    """The exit code and masked output of a command; *code* is None after a timeout."""
 
     command: str
     code: int | None
@@ -47,23 +49,54 @@ class ShellResult:
 
 @frozen
 class Shell:
-    """Runs shell commands, and kills their child processes when they or this process end."""
+    """Runs commands under a time limit, and ends whatever they leave running."""
 
     timeout_s: float = TIMEOUT_S
     stopping: threading.Event = field(factory=threading.Event)
     _watchdog: Watchdog = field(factory=Watchdog)
 
-    def run(self, command: str, folder: Path) -> ShellResult:
-        """Run *command* with `sh -c` in *folder*. Raises Unavailable if the worker is stopped."""
+    def run(
+        self,
+        command: str | Sequence[str],
+        folder: Path,
+        *,
+        environment: Mapping[str, str] | None = None,
+        echo: Callable[[str], object] | None = None,
+    ) -> ShellResult:
+        """
+        Run *command* in *folder*: a string with `sh -c`, a sequence without a shell.
+
+        Args:
+            command: What to run.
+            folder: Its working directory.
+            environment: Default: that of this process, without what redirects git.
+            echo: Receives the output as it arrives, unmasked. The command then keeps the terminal.
+
+        Raises:
+            OSError: The program could not be started.
+            Unavailable: The worker was stopped.
+        """
         marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
-        environment = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+        if isinstance(command, str):
+            argv: Sequence[str] = ("sh", "-c", command)
+        else:
+            argv, command = command, shlex.join(command)
+        if environment is None:
+            environment = {k: v for k, v in os.environ.items() if k not in REDIRECTING}
+
+        def on_output(_: Stream, text: str) -> None:
+            output.add(text)
+            if echo is not None:
+                echo(text)
+
         self._watchdog.guard(marker)
         process = SupervisedProcess(
-            ("sh", "-c", command),
+            argv,
             folder=folder,
             environment=environment,
             marker=marker,
-            on_output=lambda _, text: output.add(text),
+            on_output=on_output,
+            keeps_terminal=echo is not None,
         )
         deadline_s, has_exited = time.monotonic() + self.timeout_s, False
         try:

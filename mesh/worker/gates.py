@@ -1,0 +1,71 @@
+"""Running gates on a delivered commit, or on the files of the current checkout."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Any
+
+from mesh.core.errors import LocalError, Precondition, Unavailable
+from mesh.worker.code_metrics import failure, findings, is_measured
+from mesh.worker.git.preparation import prepare, throwaway
+from mesh.worker.git.process import Git, is_commit_id
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.settings import GitSettings
+from mesh.worker.shell import Shell
+
+Gates = Sequence[Mapping[str, Any]]
+
+
+def run_gates(folder: Path, commit: str | None, gates: Gates, files: list[str]) -> list[str]:
+    """
+    Return the findings of *gates* on *files*; no files means every tracked one.
+
+    A *commit* is checked in a prepared worktree of its own, whatever else the clone contains.
+    Without one, the gates run at the top of the checkout that contains *folder*, or outside git in
+    *folder*.
+
+    Raises:
+        Unavailable: This machine lacks the commit, or cannot prepare any worktree.
+    """
+    repository = None
+    with suppress(LocalError):
+        repository = Repository.open(folder)
+    settings = GitSettings.of(repository)
+    with closing(settings.shell()) as shell:
+        if commit is None:
+            return _findings(repository.top if repository else folder, gates, files, shell)
+        if not is_commit_id(commit):
+            # The deliverer wrote this value, and git would accept more than commit ids.
+            raise Precondition(
+                f"the delivered commit {commit!r:.80} is not a valid commit id",
+                hint="deliver the work again: mesh done TASK",
+            )
+        if repository is None or not repository.has(commit):
+            raise Unavailable(
+                f"commit {commit[:12]} is not in this clone yet",
+                hint="run `git fetch`, then try again",
+            )
+        setup = settings.setup_in(repository)
+        with throwaway(repository, commit) as worktree:
+            if (failed := prepare(worktree, shell, setup)) is None:
+                return _findings(worktree.folder, gates, files, shell)
+        _require_working_setup(repository, shell, setup)
+        return [f"set-up: {failure(failed)}"]
+
+
+def _require_working_setup(repository: Repository, shell: Shell, setup: str | None) -> None:
+    """Raise Unavailable if a worktree cannot be prepared without the delivery either."""
+    with throwaway(repository, repository.head()) as worktree:
+        if failed := prepare(worktree, shell, setup):
+            raise Unavailable(
+                f"no worktree can be prepared on this machine: {failure(failed)}",
+                hint="correct `git config mesh.setup`, or install what it needs",
+            )
+
+
+def _findings(top: Path, gates: Gates, files: list[str], shell: Shell) -> list[str]:
+    if not files and any(map(is_measured, gates)):
+        files = Git(top).paths("ls-files")
+    return list(findings(top, gates, files, shell))

@@ -1,0 +1,81 @@
+"""What `mesh work --land` does beside its tasks: publish commits, land, and delete branches."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import Final
+
+from attrs import define, field
+
+from mesh.core.errors import MeshError
+from mesh.worker.git.checkout import UNPUBLISHED, WORKED
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.remote import VIA_MESH, Remote
+from mesh.worker.git.repository import Busy, Repository
+from mesh.worker.git.task_branch import ID_CHARACTERS
+from mesh.worker.protocols import Client
+
+#: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
+STALL_S: Final = 30.0
+
+
+@define
+class LandingJob:
+    """A worker's lander, and the upkeep of its clone. One thread at a time may use it."""
+
+    lander: Lander
+    _queue: list[str] = field(factory=list)
+    _stall_deadline_s: float = 0.0
+    _swept: str | None = None
+
+    @property
+    def repository(self) -> Repository:
+        return self.lander.repository
+
+    def step(self, client: Client) -> bool:
+        """Do what can be done now; return whether a delivery is still expected to land."""
+        lander = self.lander
+        self._publish_pending(client, lander.remote)
+        is_lander = lander.remote.via != VIA_MESH
+        queue = lander.land_all(client) if is_lander else lander.queue(client)
+        now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
+        if waiting != self._queue or any(delivery["is_held"] for delivery in queue):
+            self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
+        self._delete_landed_branches(client, lander.remote)
+        return bool(set(waiting) - set(lander.obstacles)) and now_s < self._stall_deadline_s
+
+    def _publish_pending(self, client: Client, remote: Remote) -> None:
+        """Send to *remote* the task commits that could not be sent earlier, as when offline."""
+        folder = f"{UNPUBLISHED}/{remote.via}/"
+        for reference, commit in self.repository.references(folder).items():
+            branch = reference.removeprefix(folder)
+            task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
+            with suppress(MeshError), self.repository.lock(task, wait=False):
+                if not self.repository.contains(remote.fetch(client), commit):
+                    remote.publish(client, task, branch, commit)
+                self.repository.git("update-ref", "-d", reference, commit)
+
+    def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
+        """Delete the local branches of tasks that this clone worked on, once they are merged."""
+        repository, worked = self.repository, self.repository.references(f"{WORKED}/")
+        state = f"{self._queue} {worked}"
+        if not worked or state == self._swept:
+            return
+        self._swept = state
+        try:
+            tip = remote.fetch(client)
+        except MeshError:
+            return
+        for reference in repository.references("refs/heads/mesh/", merged_into=tip):
+            task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
+            if f"{WORKED}/{task}" in worked:
+                with (
+                    suppress(Busy),
+                    repository.lock(task, wait=False),
+                    repository.lock("worktrees"),
+                ):
+                    # `git branch` refuses a branch that is checked out.
+                    is_merged = repository.contains(tip, reference)
+                    if is_merged and repository.git.succeeds("branch", "-D", reference[11:]):
+                        repository.git("update-ref", "-d", f"{WORKED}/{task}")

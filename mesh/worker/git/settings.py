@@ -1,0 +1,127 @@
+"""The git settings of a worker or lander, and the objects that are built from them."""
+
+from __future__ import annotations
+
+import re
+import threading
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from attrs import frozen
+
+from mesh.core.errors import LocalError, UsageError
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.landing_job import LandingJob
+from mesh.worker.git.merge import Merger
+from mesh.worker.git.remote import DEFAULT_REMOTE
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.transports import open_remote
+from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.git.worktree import Worktree
+from mesh.worker.protocols import Workspace
+from mesh.worker.shell import TIMEOUT_S, Shell
+from mesh.worker.workspaces import SharedFolder
+
+_INTERPRETER: Final = re.compile(r"(ba|z)?sh|python[\d.]*|node|ruby|perl")
+
+
+@frozen(kw_only=True)
+class GitSettings:
+    """
+    The git settings of `mesh work` and `mesh land`.
+
+    *branch* is the branch to merge finished work into, or None to merge nothing.
+    """
+
+    worktree: bool = False
+    branch: str | None = None
+    check: str | None = None
+    check_timeout: int = TIMEOUT_S
+    via: str | None = None
+    setup: str | None = None
+
+    def __attrs_post_init__(self) -> None:
+        if self.branch is None and (self.check is not None or self.via is not None):
+            raise UsageError(
+                "--check and --via control how finished work is merged, but no branch was named",
+                hint="name the git branch to merge into: --land BRANCH",
+            )
+        if self.setup is not None and not self.uses_worktrees:
+            raise UsageError(
+                "--setup runs in each new worktree, so it needs --worktree or --land",
+                hint="add --worktree",
+            )
+
+    @property
+    def uses_worktrees(self) -> bool:
+        return self.worktree or self.branch is not None
+
+    def with_absolute_script(self, command: tuple[str, ...]) -> tuple[str, ...]:
+        """Return *command* with its script's path made absolute if a new worktree would lack it."""
+        if not self.uses_worktrees or not command:
+            return command
+        at = 1 if len(command) > 1 and _INTERPRETER.fullmatch(command[0]) else 0
+        script, repository = Path(command[at]), Repository.open(Path.cwd())
+        if (at == 0 and "/" not in command[0]) or not script.is_file():
+            return command
+        is_committed = repository.git.succeeds("cat-file", "-e", f"HEAD:./{script}")
+        if is_committed and Path.cwd() == repository.top:
+            return command
+        return (*command[:at], str(script.absolute()), *command[at + 1 :])
+
+    @classmethod
+    def of(cls, repository: Repository | None) -> GitSettings:
+        """Return the settings of a command that has no options for them, such as a gate's."""
+        values = repository.setting("mesh.checkTimeout") if repository else []
+        if values and not (values[-1].isdecimal() and int(values[-1])):
+            raise UsageError(
+                f"mesh.checkTimeout is {values[-1]!r:.40}, which is not a number of seconds",
+                hint="correct it: git config mesh.checkTimeout SECONDS",
+            )
+        return cls(check_timeout=int(values[-1])) if values else cls()
+
+    def shell(self, stopping: threading.Event | None = None) -> Shell:
+        return Shell(self.check_timeout, stopping or threading.Event())
+
+    def setup_in(self, repository: Repository) -> str | None:
+        return self.setup or next(reversed(repository.setting("mesh.setup")), None)
+
+    def lander(self, repository: Repository, shell: Shell, **selection: str | None) -> Lander:
+        """
+        Build the `Lander` that merges finished tasks into the target branch.
+
+        *selection* has further arguments for the `landing_queue` operation, which lists those
+        tasks.
+        """
+        branch, via = self.branch, self.via or DEFAULT_REMOTE
+        if branch is None or not repository.is_branch_name(branch):
+            raise UsageError(
+                f"{branch!r:.80} is not a valid branch name",
+                hint="use a git branch name, such as main",
+            )
+        remote = open_remote(repository, via, branch)
+        worktree = Worktree.named(repository, "landing")
+        merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))
+        # In a shallow clone, a lander could miss that a task has already landed.
+        selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
+        return Lander(remote, merger, selection)
+
+    def workspace(
+        self, folder: Path, shell: Shell, under: str | None
+    ) -> tuple[Workspace, LandingJob | None]:
+        """Build the workspace of a worker that was started in *folder*, and its landing job."""
+        if not self.uses_worktrees:
+            with suppress(LocalError):
+                identity = Repository.open(folder).identity()
+                return SharedFolder(folder, task_filter={"repository": identity}), None
+            return SharedFolder(folder), None
+        repository = Repository.open(folder)
+        workspace = GitWorkspace(
+            repository, repository.identity(), shell, self.setup_in(repository)
+        )
+        if self.branch is None:
+            return workspace, None
+        lander = self.lander(repository, shell, under=under)
+        workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
+        return workspace, LandingJob(lander)
