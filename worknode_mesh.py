@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from typing import NoReturn
 
+    from mesh.api.embedded import open_node
     from mesh.api.sdk.connection import connect
-    from mesh.api.sdk.embedded import open_node
     from mesh.api.sdk.work import Snooze
 
 __all__ = ["FOLDER", "Snooze", "connect", "main", "offer", "open_node"]

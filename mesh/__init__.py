@@ -10,19 +10,19 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
+    from mesh.api.embedded import Node, open_node
     from mesh.api.sdk.connection import connect
-    from mesh.api.sdk.embedded import Node, open_node
     from mesh.api.sdk.session import Session
     from mesh.api.sdk.work import Snooze
 
 __all__ = ["Node", "Session", "Snooze", "connect", "open_node"]
 
 _MODULES: Final = {
-    "Node": "mesh.api.sdk.embedded",
+    "Node": "mesh.api.embedded",
     "Session": "mesh.api.sdk.session",
     "Snooze": "mesh.api.sdk.work",
     "connect": "mesh.api.sdk.connection",
-    "open_node": "mesh.api.sdk.embedded",
+    "open_node": "mesh.api.embedded",
 }
 
 

@@ -14,7 +14,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
@@ -114,7 +114,6 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
 async def _run(options: Options, manager: ServiceManager, ready: OnReady, report: Report) -> None:
     import trio  # noqa: PLC0415 - as above
 
-    from mesh.api.background import run_with_restart  # noqa: PLC0415 - as above
     from mesh.api.http.listener import bind_web  # noqa: PLC0415 - as above
     from mesh.api.socket.server import bind_socket, serve  # noqa: PLC0415 - as above
     from mesh.features.backup.snapshots import save_rebuilt  # noqa: PLC0415 - as above
@@ -158,8 +157,7 @@ async def _run(options: Options, manager: ServiceManager, ready: OnReady, report
                 )
                 manager.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
                 # Import these after reporting readiness; calls queue at the socket meanwhile.
-                for name, run in _services(node, options).items():
-                    nursery.start_soon(run_with_restart, node, name, run)
+                _start_services(node, options.backup_folder, nursery)
                 enable_gc()
                 # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
@@ -180,54 +178,13 @@ def enable_gc() -> None:
     gc.enable()
 
 
-def _services(node: Any, options: Options) -> dict[str, Callable[[], Awaitable[None]]]:
-    """Return the node's background services by name."""
+def _start_services(node: Any, backup_folder: str, nursery: Any) -> None:
     from cli.daemon import settings  # noqa: PLC0415 - as above
-    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
-    from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
-    from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
-    from mesh.features.backup.snapshots import save_periodically  # noqa: PLC0415 - as above
-    from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
-    from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
-    from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
-    from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
-    from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.tasks.claim_reaper import run_reaper  # noqa: PLC0415 - as above
-    from mesh.features.tasks.delegation import serve as delegate  # noqa: PLC0415 - as above
-    from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
+    from mesh.api.background import run_with_restart, services  # noqa: PLC0415 - as above
 
-    current_settings = partial(settings.current, node.home.path)
-    if current_settings().get("access_log"):
-        node.services.add(AccessLog(node.home.path))
-    found: dict[str, Callable[[], Awaitable[None]]] = {
-        "sessions": partial(run_reaper, node),
-        "state": partial(save_periodically, node),
-        "files": partial(
-            replicate,
-            node,
-            lambda: current_settings().get("files_quota_mb", settings.FILES_QUOTA_MB) << 20,
-        ),
-        "index": partial(keep_indexed, node),
-        "logs": partial(publish_logs, node),
-        "triggers": partial(run_controllers, node),
-        "helpers": partial(delegate, node),
-        "expiry": partial(watch_expiry, node),
-        "processes": partial(
-            supervise,
-            node,
-            lambda: current_settings().get("programs", ()),
-            partial(_setting, current_settings, "spawn_user"),
-        ),
-        "alerts": partial(run_monitor, node, current_settings, options.backup_folder),
-    }
-    if options.backup_folder:
-        secret = partial(_setting, current_settings, "backup_passphrase_file")
-        found["back-ups"] = partial(back_up_hourly, node, Path(options.backup_folder), secret)
-    return found
-
-
-def _setting(current_settings: Callable[[], Mapping[str, Any]], name: str) -> str:
-    return str(current_settings().get(name, ""))
+    current = partial(settings.current, node.home.path)
+    for name, run in services(node, current, backup_folder).items():
+        nursery.start_soon(run_with_restart, node, name, run)
 
 
 async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:

@@ -23,14 +23,13 @@ import click
 from cli.parsing.addresses import ADDRESS, LISTEN, LISTEN_DEFAULT, LOOPBACK, Address, AddressType
 from cli.parsing.parameter_types import RegionType, SecondsType, read_text
 from mesh.core.errors import MeshError, UsageError
-from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
+from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 
 FILE: Final = "config.toml"
 #: The file of earlier versions, read until the settings are next written.
 LEGACY_FILE: Final = "up.json"
 #: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
-FILES_QUOTA_MB: Final = 10 * 1024
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
 

@@ -1,20 +1,84 @@
-"""Supervision of a node's background services: alerts, triggers, backups and claim cleanup."""
+"""The background services of a running node, for `mesh up` and `open_node` alike."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
 
 import trio
 
 from mesh.core.effects import Log
+from mesh.core.limits import FILES_QUOTA_MB
 from mesh.node.node import Node
+
+Service = Callable[[], Awaitable[None]]
 
 #: The delay before restarting a service after an internal error. An estimate.
 RESTART_DELAY_S: Final = 10.0
 
 
-async def run_with_restart(node: Node, name: str, run: Callable[[], Awaitable[None]]) -> None:
+def services(
+    node: Node,
+    settings: Callable[[], Mapping[str, Any]],
+    backup_folder: str = "",
+    *,
+    housekeeping: bool = True,
+    programs: bool = True,
+    alerts: bool = True,
+    eager_index: bool = True,
+) -> dict[str, Service]:
+    """
+    Return the node's background services by name, each to be run by `run_with_restart`.
+
+    *settings* returns the current settings; the access log is opened here if they ask for one.
+    *housekeeping* keeps copies of attached files and deletes expired files and logs. Without
+    *eager_index*, the index is maintained only once a query has created it.
+    """
+    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - after start-up
+    from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
+    from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
+    from mesh.features.backup.snapshots import save_periodically  # noqa: PLC0415 - as above
+    from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
+    from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
+    from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
+    from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
+    from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
+    from mesh.features.tasks import claim_reaper, delegation  # noqa: PLC0415 - as above
+    from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
+
+    def setting(name: str, default: Any = "") -> Any:
+        return settings().get(name, default)
+
+    if setting("access_log"):
+        node.services.add(AccessLog(node.home.path))
+    found: dict[str, Service] = {
+        "sessions": partial(claim_reaper.run_reaper, node),
+        "state": partial(save_periodically, node),
+        "index": partial(keep_indexed, node, only_if_used=not eager_index),
+        "logs": partial(publish_logs, node),
+        "triggers": partial(run_controllers, node),
+        "helpers": partial(delegation.serve, node),
+        "expiry": partial(watch_expiry, node),
+    }
+    if housekeeping:
+        found["files"] = partial(
+            replicate, node, lambda: setting("files_quota_mb", FILES_QUOTA_MB) << 20
+        )
+        found["old logs"] = partial(claim_reaper.prune_local_files, node)
+    if programs:
+        allowed, user = partial(setting, "programs", ()), partial(setting, "spawn_user")
+        found["processes"] = partial(supervise, node, allowed, user)
+    if alerts:
+        found["alerts"] = partial(run_monitor, node, settings, backup_folder)
+    if backup_folder:
+        secret = partial(setting, "backup_passphrase_file")
+        found["back-ups"] = partial(back_up_hourly, node, Path(backup_folder), secret)
+    return found
+
+
+async def run_with_restart(node: Node, name: str, run: Service) -> None:
     """Run the background service *run*; after an error, log it and restart the service later."""
     while True:
         try:

@@ -49,7 +49,12 @@ class Calls:
     node: Node
     stop: trio.Event
     web: Callable[[], Awaitable[str]] | None = None
+    #: Replaces setting `stop` when a caller asks the node to stop.
+    on_down: Callable[[], None] | None = None
     _busy: Counter[str] = field(factory=Counter)
+
+    def _down(self) -> None:
+        (self.on_down or self.stop.set)()
 
     @contextmanager
     def slot(self, operation: Operation) -> Iterator[None]:
@@ -79,7 +84,7 @@ class Calls:
         self, operation: Operation, args: object, token: Token | None = None
     ) -> tuple[dict[str, Any], int]:
         """Perform an operation, and return its JSON response (data or error) and HTTP status."""
-        context = Context(self.node, is_running=True, stop=self.stop.set, web=self.web, token=token)
+        context = Context(self.node, is_running=True, stop=self._down, web=self.web, token=token)
         return await self._perform(context, operation, args)
 
     async def stream(
@@ -107,7 +112,7 @@ class Calls:
             await send(item)
 
         context = Context(
-            self.node, True, emit, has_listener=True, stop=self.stop.set, web=self.web, token=token
+            self.node, True, emit, has_listener=True, stop=self._down, web=self.web, token=token
         )
         response = None
         async with trio.open_nursery() as nursery:

@@ -78,3 +78,5 @@ TEXT_BYTES_MAX: Final = 64 * 1024
 BEAT_MS: Final = 15_000
 BEAT_MS_MIN: Final = 100
 BEAT_MS_MAX: Final = 3_600_000
+#: The default disk space for attached files and logs.
+FILES_QUOTA_MB: Final = 10 * 1024

@@ -341,28 +341,9 @@ async def open_node(
     beat_s: float = BEAT_MS / 1000,
 ) -> AsyncIterator[Node]:
     """
-    Run a mesh node from its data directory for the duration of an `async with` block.
+    Run a node without background services; `mesh.open_node` describes the arguments.
 
     However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
-
-    Args:
-        home: A data directory from `init_mesh` or `prepare_join`; locked while the node runs.
-        listen: Where to accept peers; empty for a node that only dials. Port 0 picks a free one.
-        peers: Addresses where peers may be listening, besides the remembered ones.
-        mdns: Whether to announce this node and discover peers on the local network.
-        name: Overrides the node's name for this run.
-        region: A label for the node's location; its agents are offered tasks with that label first.
-        record: A new folder in which to record all inputs, for replay.
-        advertise: The addresses that peers should dial, if they differ from *listen*.
-        is_offline: Never dial. With no listeners and no mDNS, the network is not used at all.
-        beat_s: The heartbeat interval in seconds.
-
-    Raises:
-        UsageError: `beat_s` is out of range, or `region` is not a valid name.
-        NotFound: The data directory does not exist.
-        Precondition: The directory belongs to no mesh yet, or other users can access it.
-        Conflict: Another process is using the directory or one of the addresses.
-        StorageError: The disk failed, or the database is damaged.
     """
     self_test()
     region_label = region_name(region)

@@ -23,8 +23,8 @@ from typing import Any
 
 import trio
 
-from mesh import open_node
 from mesh.core.writes import SetRegister
+from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.worknode.kinds import NS_CONFIG

@@ -78,14 +78,19 @@ async def serve(
     listener: socket.socket,
     stop: trio.Event,
     web: Sequence[trio.SocketListener] = (),
+    on_down: Callable[[], None] | None = None,
 ) -> None:
-    """Serve the API on the Unix socket *listener* and the TCP listeners *web* until *stop*."""
+    """
+    Serve the API on the Unix socket *listener* and the TCP listeners *web* until *stop*.
+
+    `mesh down` calls *on_down*, or without one sets *stop*.
+    """
     path = Path(listener.getsockname())
     http_path, web_path = path.with_suffix(".http"), path.with_suffix(".web")
     http_path.unlink(missing_ok=True)
     web_path.unlink(missing_ok=True)
     with _bound(http_path) as http, _bound(web_path) as web_socket:
-        calls = Calls(node, stop)
+        calls = Calls(node, stop, on_down=on_down)
         server = _SocketServer(calls, http_path)
         own = trio.SocketListener(trio.socket.from_stdlib_socket(listener.dup()))
         async with trio.open_nursery() as connections:

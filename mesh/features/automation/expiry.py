@@ -11,8 +11,6 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-import trio
-
 from capability.ids import WorknodeId, session_id
 from capability.limits import NEVER_MS
 from capability.ops import MODE_CONSENSUS
@@ -20,12 +18,13 @@ from capability.permissions import CLAIM
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import Conflict, DamagedRecord, Denied, MeshError
+from mesh.core.errors import Conflict, Denied
 from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.access.rights import grant_end_ms, has_lost_permission
 from mesh.features.automation.ownership import was_set_with
 from mesh.features.automation.triggers import all_triggers
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
@@ -44,15 +43,12 @@ async def watch_expiry(node: Node) -> None:
 
     This runs until it is cancelled.
     """
-    while True:
-        await trio.sleep(_INTERVAL_S)
-        try:
-            await refresh_backlog(node, TimeSlices(node, is_background=True))
-            await clean_up(node)
-        except DamagedRecord as error:
-            node.distrust(error)
-        except MeshError:
-            continue  # The node cannot write now, which the driver has logged.
+
+    async def step() -> None:
+        await refresh_backlog(node, TimeSlices(node, is_background=True))
+        await clean_up(node)
+
+    await poll(node, "expiry", step, _INTERVAL_S)
 
 
 @define(eq=False)

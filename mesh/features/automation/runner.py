@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-import trio
-
 from capability.ids import NodeKey
 from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, MeshError
+from mesh.core.errors import MeshError
 from mesh.core.writes import Create
 from mesh.features.automation.ownership import why_suspended
 from mesh.features.monitoring.monitor import notify_people
@@ -17,6 +15,7 @@ from mesh.features.policy.quotas import check_quota
 from mesh.features.processes.service import supervisor_of
 from mesh.features.processes.spec import ProcessSpec, State
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.triggers.control import Action, Controller, Program, View
 from mesh.triggers.controllers import controllers_of
@@ -33,16 +32,16 @@ LIVE_S: Final = 60.0
 async def run_controllers(node: Node) -> None:
     """Evaluate the automation rules, such as triggers and escalations, until cancelled."""
     runner = Runner(node)
-    while True:
-        is_behind = False
-        try:
-            is_behind = await runner.step()
-        except DamagedRecord as error:
-            node.distrust(error)
-        except Exception as error:  # noqa: BLE001 - a trigger must not stop the node
-            # Usually a disk error or a home that may not write. The next step retries.
-            runner.log_failure(f"{type(error).__name__}: {error}")
-        await trio.sleep(0 if is_behind else POLL_S)
+
+    async def step() -> float | None:
+        return 0 if await runner.step() else None
+
+    def report(error: Exception) -> None:
+        text = f"{type(error).__name__}: {error}"
+        node.log(Log("warning", "trigger.not_looked", (("error", text),)))
+
+    # A restart after a faulty trigger would lose the position of the others.
+    await poll(node, "triggers", step, POLL_S, starts_now=True, report=report, survives=Exception)
 
 
 @define(eq=False)
@@ -76,12 +75,6 @@ class Runner:
             deadline_ms = controller.deadline_ms
             is_behind = is_behind or (deadline_ms is not None and deadline_ms <= now.wall_ms)
         return is_behind
-
-    def log_failure(self, error: str) -> None:
-        """Log why evaluating the automation rules failed, unless it is the same as last time."""
-        if self._logged.get(b"") != error:
-            self._logged[b""] = error
-            self.node.log(Log("warning", "trigger.not_looked", (("error", error),)))
 
     async def _perform(self, action: Action) -> None:
         node, trigger = self.node, read_trigger(self.node.replica, action.by, is_any=True)

@@ -16,7 +16,7 @@ from mesh.core.writes import SetRegister
 from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
-from mesh.features.processes.service import supervisor_of
+from mesh.features.processes.supervisor import ProcessSupervisor
 from mesh.features.query.listing import WorknodeRef, parse_context, reference
 from mesh.features.tree.handlers import archive
 from mesh.operations.args import (
@@ -211,8 +211,13 @@ def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
         argv = shlex.split(args["spawn"])
     except ValueError as error:
         raise UsageError(f"cannot parse the command {args['spawn']!r:.80}: {error}") from None
-    if context.is_running:
-        supervisor_of(context.node).require_allowed(argv[0] if argv else "")
+    if (supervisor := context.node.services.find(ProcessSupervisor)) is not None:
+        supervisor.require_allowed(argv[0] if argv else "")
+    elif context.is_running:
+        context.warn(
+            "this node does not start programs, so the trigger cannot act yet; "
+            "pass programs=True to `open_node`, or run the node with `mesh up`"
+        )
     return {"command": argv, "time_s": parse_duration(args["time"]) if args["time"] else 0}
 
 

@@ -14,6 +14,7 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.node.backup import back_up
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.storage import Home
 
 PERIOD_S: Final = 3_600.0
@@ -35,19 +36,19 @@ async def back_up_hourly(
     *passphrase_file* is a function that returns the path of the file with the encryption
     passphrase, or "" for no encryption.
     """
-    while True:
+
+    async def step() -> float:
         now_s = node.now().wall_ms / 1000
         try:
-            wait_s = await trio.to_thread.run_sync(_wait_s, node, folder, now_s)
-            if wait_s <= 0:
-                await trio.to_thread.run_sync(
-                    _create_backup, node, folder, now_s, passphrase_file()
-                )
-                wait_s = PERIOD_S
+            if (wait_s := await trio.to_thread.run_sync(_wait_s, node, folder, now_s)) > 0:
+                return wait_s
+            await trio.to_thread.run_sync(_create_backup, node, folder, now_s, passphrase_file())
         except (MeshError, OSError) as error:
             node.log(Log("error", "backup.failed", (("error", str(error)),)))
-            wait_s = RETRY_S
-        await trio.sleep(wait_s)
+            return RETRY_S
+        return PERIOD_S
+
+    await poll(node, "back-ups", step, PERIOD_S, starts_now=True)
 
 
 def list_backups(folder: Path, node_id: str) -> list[Path]:

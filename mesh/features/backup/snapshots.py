@@ -13,6 +13,7 @@ from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.inputs import Seal
 from mesh.core.progress import Report
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.record import is_evictable
@@ -87,9 +88,4 @@ async def save_rebuilt(node: Node, report: Report) -> None:
 
 async def save_periodically(node: Node) -> None:
     """Save a snapshot of the node's state whenever one is due, until cancelled."""
-    scheduler = SnapshotScheduler(node)
-    while True:
-        await trio.sleep(POLL_S)
-        # The driver has already logged the disk error.
-        with suppress(MeshError):
-            await scheduler.save_if_due()
+    await poll(node, "state", SnapshotScheduler(node).save_if_due, POLL_S)

@@ -15,6 +15,7 @@ from mesh.features.files.attach import NewFile, attach_path
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import is_present
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.storage import attempt_logs
 from mesh.worknode.files import ROLE_LOG, logs_of
@@ -90,10 +91,7 @@ class LogPublisher:
 
 async def publish_logs(node: Node) -> None:
     """Keep attaching the output logs of finished task runs to their tasks, until cancelled."""
-    publisher = LogPublisher(node)
-    while True:
-        await trio.sleep(POLL_S)
-        await publisher.step()
+    await poll(node, "logs", LogPublisher(node).step, POLL_S)
 
 
 def _tasks_with_logs(home: Path) -> set[WorknodeId]:

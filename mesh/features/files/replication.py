@@ -23,6 +23,7 @@ from mesh.features.files.retention import DAY_S, is_live
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.views import is_present
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.rights import would_be_valid
@@ -74,9 +75,7 @@ class Replicator:
         """
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._copy_files)
-            while True:
-                await trio.sleep(POLL_S)
-                await self.review()
+            await poll(self.node, "files", self.review, POLL_S)
 
     async def review(self) -> None:
         """

@@ -40,8 +40,8 @@ class FileStorage:
     One node's attached files: the blob store, its index and its quota.
 
     Attributes:
-        quota: Returns the limit on stored bytes. Only the daemon reads that setting, so there is no
-            quota when the node is used as a library or while the daemon is stopped.
+        quota: Returns the limit on stored bytes. There is none while the node is stopped, or
+            embedded without housekeeping.
         lock: Held while a blob is added or removed and its file record is checked or written.
     """
 

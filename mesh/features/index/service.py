@@ -24,12 +24,13 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from crdt.errors import CodecError
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, MeshError, NotHereYet, Unavailable
+from mesh.core.errors import MeshError, NotHereYet, Unavailable
 from mesh.core.progress import REPORT_EVERY, report_progress
 from mesh.features.index.checkpoint import Checkpoint, global_digest, kinds_of
 from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, name_hash, tag
 from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage.index_file import NAME, IndexReset, delete_index, open_index
 from mesh.worknode.store import PROGRESS, Store
@@ -513,14 +514,12 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     """
     index = index_of(node)
     index.is_maintained = not only_if_used
-    while True:
-        await trio.sleep(PERIOD_S)
-        try:
+
+    async def step() -> None:
+        with suppress(IndexReset):
             if node.replica.entry_store.is_behind:
                 index.purge()
             elif index.exists or not only_if_used:
                 await index.refresh(TimeSlices(node, is_background=True), rounds=1)
-        except DamagedRecord as error:
-            node.distrust(error)
-        except MeshError:
-            pass  # The node's disk is failing, or the index was reset. The next pass tries again.
+
+    await poll(node, "index", step, PERIOD_S)

@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
-import trio
-
 from capability.ids import NodeKey
-from mesh.core.errors import MeshError
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.replica.transient import forgotten, is_ephemeral
 from mesh.swarm.heartbeats import MISSED_MIN
 
@@ -43,10 +40,10 @@ def departed(node: Node) -> set[NodeKey]:
 
 async def prune_peers(node: Node) -> None:
     """Keep removing peers that will not come back from the peer list, until cancelled."""
-    while True:
-        # If the node is too busy or cannot write, retry on the next pass.
-        with suppress(MeshError):
-            await node.settled()
-            for peer in sorted(departed(node)):
-                await node.forget(peer)
-        await trio.sleep(PRUNE_S)
+
+    async def step() -> None:
+        await node.settled()
+        for peer in sorted(departed(node)):
+            await node.forget(peer)
+
+    await poll(node, "peers", step, PRUNE_S, starts_now=True)

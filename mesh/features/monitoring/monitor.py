@@ -20,6 +20,7 @@ from mesh.features.monitoring.departures import prune_peers
 from mesh.features.monitoring.peer_down import alert_writes, resolve_writes, stale_alert_writes
 from mesh.features.monitoring.problem import Problem
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.worknode.text import iso
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
@@ -53,13 +54,14 @@ class Monitor:
                 nursery.start_soon(self._repeat, check)
 
     async def _repeat(self, check: Check) -> None:
-        while True:
+        async def step() -> None:
             problems = await run_check(self.node, check, self.backup_folder)
             for alert in self.alerts.update(check, problems, trio.current_time()):
                 await self._report(alert)
             if check.name == _PEERS and (resolutions := stale_alert_writes(self.node)):
                 await self._write(resolutions)
-            await trio.sleep(check.every_s)
+
+        await poll(self.node, "alerts", step, check.every_s, starts_now=True)
 
     async def _report(self, alert: Alert) -> None:
         problem, node = alert.problem, self.node

@@ -149,7 +149,8 @@ def _health(text: str | None, every: str) -> Health | None:
 async def ps(context: Context, args: PsArgs) -> list[ProcessView]:
     """List active processes; with `all`, also ended ones and those of unresponsive nodes."""
     node = context.node
-    own = await supervisor_of(node).launched() if context.is_running else {}
+    supervisor = node.services.find(ProcessSupervisor)
+    own = {} if supervisor is None else await supervisor.launched()
     views = [_local_view(context, supervised) for supervised in own.values()]
     for record in process_records(node):
         if record.node != node.node_key:

@@ -12,6 +12,7 @@ from mesh.features.processes import launch
 from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, read_all
 from mesh.features.processes.supervisor import POLL_S, ProcessSupervisor
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.observe.processes import is_running
 
 
@@ -20,7 +21,8 @@ def supervisor_of(node: Node) -> ProcessSupervisor:
     supervisor = node.services.find(ProcessSupervisor)
     if supervisor is None:
         raise Precondition(
-            "the node is not running, so it cannot supervise processes", hint="start it: mesh up"
+            "the node is not running, or is embedded without supervising processes",
+            hint="start it with `mesh up`, or pass programs=True to `open_node`",
         )
     return supervisor
 
@@ -37,9 +39,7 @@ async def supervise(
             for spec, state in read_all(node):
                 _resume(supervisor, spec, state)
             node.services.add(supervisor)
-            while True:
-                await supervisor.publish()
-                await trio.sleep(POLL_S)
+            await poll(node, "processes", supervisor.publish, POLL_S, starts_now=True)
     finally:
         node.services.remove(ProcessSupervisor)
         if supervisor is not None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -20,7 +20,7 @@ import trio.lowlevel
 from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, Denied, MeshError, StorageError
+from mesh.core.errors import Denied, MeshError, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
@@ -33,6 +33,7 @@ from mesh.features.tasks.claim_outcomes import (
 )
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
@@ -56,26 +57,31 @@ TIDY_MAX: Final = 200
 
 
 async def run_reaper(node: Node) -> None:
-    """Periodically end the claims of dead local agents and clean up, until cancelled."""
+    """Periodically end the claims of dead local agents and archive them, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, REAP_S)
-        nursery.start_soon(_repeat, node, _clean_up, TIDY_S)
+        nursery.start_soon(_repeat, node, archive_ended_agents, TIDY_S)
 
 
-async def _repeat(node: Node, step: Callable[[Node], Awaitable[None]], period_s: float) -> None:
-    while True:
-        pause_s = REAP_S
-        try:
-            await node.settled()
-            await refresh_backlog(node, TimeSlices(node, is_background=True))
-            await step(node)
-            pause_s = period_s
-        except DamagedRecord as error:
-            node.distrust(error)
-        except MeshError as error:
-            # The disk is full, or the node may not write yet. The next pass tries again.
-            _log_not_released(node, error)
-        await trio.sleep(pause_s)
+async def prune_local_files(node: Node) -> None:
+    """Periodically delete old attempt logs and dead workers' registrations, until cancelled."""
+
+    async def step() -> None:
+        await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
+
+    await poll(node, "old logs", step, TIDY_S, starts_now=True)
+
+
+async def _repeat(node: Node, work: Callable[[Node], Awaitable[object]], period_s: float) -> None:
+    async def step() -> float:
+        await node.settled()
+        await refresh_backlog(node, TimeSlices(node, is_background=True))
+        await work(node)
+        return period_s
+
+    # After an error, the next pass comes early.
+    report = partial(_log_not_released, node)
+    await poll(node, "sessions", step, REAP_S, starts_now=True, report=report)
 
 
 async def _reap(node: Node) -> None:
@@ -84,12 +90,7 @@ async def _reap(node: Node) -> None:
     await node.idle(node.waiting.count(node.now().mono_ms))
 
 
-async def _clean_up(node: Node) -> None:
-    await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
-    await archive_ended_agents(node)
-
-
-def _log_not_released(node: Node, error: MeshError) -> None:
+def _log_not_released(node: Node, error: Exception) -> None:
     node.log(Log("warning", "session.not_released", (("error", str(error)),)))
 
 

@@ -7,6 +7,7 @@ The rules are in `mesh.swarm.delegation`; this module runs them on a node.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Final, TypedDict
 
 import trio
@@ -19,6 +20,7 @@ from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.delegation import (
@@ -164,20 +166,16 @@ async def serve(node: Node) -> None:
     This lets a peer whose own permissions do not cover those tasks help with them (work stealing).
     It runs until cancelled.
     """
-    while True:
-        await trio.sleep(STEP_S)
-        await node.settled()
-        if (
-            node.replica.entry_store.is_behind
-            or node.replica.writer.blocked
-            or not node.beats.heard
-        ):
-            continue
-        await refresh_backlog(node, TimeSlices(node, is_background=True))
-        for action in _controller(node).decide(
-            node.replica.entry_store.ledger, node.beats, node.now()
-        ):
-            await _perform(node, action)
+    await poll(node, "helpers", partial(_step, node), STEP_S)
+
+
+async def _step(node: Node) -> None:
+    await node.settled()
+    if node.replica.entry_store.is_behind or node.replica.writer.blocked or not node.beats.heard:
+        return
+    await refresh_backlog(node, TimeSlices(node, is_background=True))
+    for action in _controller(node).decide(node.replica.entry_store.ledger, node.beats, node.now()):
+        await _perform(node, action)
 
 
 async def _perform(node: Node, action: HelperGrant | HelperRevocation) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.api.sdk.embedded import open_node
+from mesh.api.embedded import open_node
 from tests.mesh.node.test_node import founded
 
 

@@ -112,6 +112,7 @@ async def test_running_reaper_tidies_files_and_keeps_releasing(tmp_path: Path) -
         anna, home = mesh.anna, mesh.anna.node.home.path
         Registration(home, DEAD).write()
         mesh.nursery.start_soon(claim_reaper.run_reaper, anna.node)
+        mesh.nursery.start_soon(claim_reaper.prune_local_files, anna.node)
         await until(lambda: not registrations(home))
         await anna.do("claim", JOB, node=await anna.new("task"), process=DEAD.text())
         await until(lambda: not anna.node.tasks.claimed())

@@ -1,0 +1,213 @@
+"""A node embedded in a trio program, with the same methods as a connected session."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager, nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import trio
+
+from capability.errors import CapabilityError
+from crdt.classes import frozen
+from mesh.api.background import run_with_restart, services
+from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.helpers import BackgroundTasks
+from mesh.api.sdk.saved_settings import SavedSettings
+from mesh.api.sdk.session import Caller, Session, SessionState
+from mesh.core.errors import NotFound, Precondition, UsageError
+from mesh.core.inputs import Address
+from mesh.core.limits import BEAT_MS
+from mesh.features.events.watch import EventStream
+from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.node import node as plain
+from mesh.operations.args import WatchArgs
+from mesh.operations.arguments import check
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.envelope import as_mesh_error
+
+if TYPE_CHECKING:
+    from anyio.abc import TaskGroup
+
+    from mesh.node.parts import Parts
+
+
+class Node(plain.Node, Session):
+    """A mesh node that runs in this process and has the SDK's methods; see `open_node`."""
+
+    def __init__(self, parts: Parts, group: TaskGroup) -> None:
+        plain.Node.__init__(self, parts)
+        self.caller = Caller.of("")
+        self.state = SessionState(self, group)
+        self._has_reaped = False
+
+    async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
+        spec = OPERATIONS.get(operation)
+        if spec is None:
+            raise NotFound(
+                f"there is no operation named {operation!r:.60}",
+                hint="docs/reference/cli.md lists the operations",
+            )
+        if spec.is_stream:
+            raise UsageError(
+                f"the operation {operation} is an endless stream, so it has no result to return",
+                hint="iterate over `events()` instead",
+            )
+        if spec.acts and not self._has_reaped:
+            self._has_reaped = True
+            await self.settled()
+            await release_dead_claims(self)
+        context = self._context()
+        try:
+            result = await perform(context, spec, arguments)
+        except CapabilityError as error:
+            raise as_mesh_error(error) from error
+        for warning in context.warnings:
+            log_warning(warning)
+        return result
+
+    async def follow(self, arguments: dict[str, Any]) -> EmbeddedEvents:
+        checked = check(OPERATIONS["watch"].arguments, arguments)
+        args = WatchArgs(
+            node=checked["node"],
+            cursor=checked["cursor"],
+            types=checked["types"],
+            limit=checked["limit"],
+            outside=checked["outside"],
+            marks=checked["marks"],
+        )
+        return EmbeddedEvents(EventStream.begin(self._context(), args))
+
+    def _context(self) -> Context:
+        return Context(self, is_running=True, stop=_refuse_to_stop)
+
+
+@frozen(eq=False)
+class EmbeddedEvents:
+    """The event stream of a node that runs in this process."""
+
+    stream: EventStream
+
+    async def next(self) -> dict[str, Any]:
+        return dict(await self.stream.next())
+
+    async def aclose(self) -> None:
+        self.stream.close()
+
+
+def _refuse_to_stop() -> None:
+    raise Precondition(
+        "this node runs inside a Python program, so it cannot be stopped by a command",
+        hint="exit the `open_node` block to stop it",
+    )
+
+
+@asynccontextmanager
+async def open_node(
+    home: Path | str,
+    *,
+    listen: Sequence[Address] = plain.LISTEN,
+    peers: Sequence[Address] = (),
+    mdns: bool = True,
+    name: str | None = None,
+    region: str = "",
+    record: Path | None = None,
+    advertise: Sequence[Address] | None = None,
+    is_offline: bool = False,
+    beat_s: float = BEAT_MS / 1000,
+    serve: bool = False,
+    housekeeping: bool = False,
+    programs: bool = False,
+) -> AsyncIterator[Node]:
+    """
+    Run a node and its background services for the duration of an `async with` block.
+
+    However the block ends, buffered writes are appended and peers are notified.
+
+    Args:
+        home: A data directory from `init_mesh` or `prepare_join`; locked while the node runs.
+        listen: Where to accept peers; empty for a node that only dials. Port 0 picks a free one.
+        peers: Addresses where peers may be listening, besides the remembered ones.
+        mdns: Whether to announce this node and discover peers on the local network.
+        name: Overrides the node's name for this run.
+        region: A label for the node's location; its agents are offered tasks with that label first.
+        record: A new folder in which to record all inputs, for replay.
+        advertise: The addresses that peers should dial, if they differ from *listen*.
+        is_offline: Never dial. With no listeners and no mDNS, the network is not used at all.
+        beat_s: The heartbeat interval in seconds.
+        serve: Serve the home's socket, so that `mesh` and `mesh.connect` work beside this program.
+        housekeeping: Keep copies of attached files, and delete expired files and logs.
+        programs: Start and supervise the programs that the `programs` setting allows.
+
+    Raises:
+        UsageError: `beat_s` is out of range, or `region` is not a valid name.
+        NotFound: The data directory does not exist.
+        Precondition: The directory belongs to no mesh yet, or other users can access it.
+        Conflict: Another process is using the directory or one of the addresses.
+        StorageError: The disk failed, or the database is damaged.
+    """
+    opening = plain.open_node(
+        home, listen=listen, peers=peers, mdns=mdns, name=name, region=region, record=record,
+        advertise=advertise, is_offline=is_offline, beat_s=beat_s,
+    )  # fmt: skip
+    async with opening as running, _embedded(running) as (node, group):
+        await _start_services(
+            node, group, housekeeping=housekeeping, programs=programs, alerts=not is_offline
+        )
+        async with _serving(node) if serve else nullcontext():
+            yield node
+
+
+@asynccontextmanager
+async def _embedded(running: plain.Node) -> AsyncIterator[tuple[Node, TaskGroup]]:
+    """Add the SDK's methods to *running*, and yield it with a group for its background tasks."""
+    background = BackgroundTasks()
+    node = Node(running._parts, background.group)  # noqa: SLF001 - it is the same node
+    running.services.on_close(node.services.close)
+    try:
+        async with background:
+            yield node, background.group
+    finally:
+        await node.leave()
+
+
+async def _start_services(
+    node: Node, group: TaskGroup, *, housekeeping: bool, programs: bool, alerts: bool
+) -> None:
+    settings = SavedSettings(node.home.path)
+    found = services(
+        node,
+        settings,
+        settings().get("backup_folder", ""),
+        housekeeping=housekeeping,
+        programs=programs,
+        alerts=alerts,
+        eager_index=False,
+    )
+    for name, run in found.items():
+        group.start_soon(run_with_restart, node, name, run)
+    # Services register themselves in their first step, and the caller's first call may need them.
+    # Trio orders the tasks of one round arbitrarily, so this takes two.
+    await trio.lowlevel.checkpoint()
+    await trio.lowlevel.checkpoint()
+
+
+@asynccontextmanager
+async def _serving(node: Node) -> AsyncIterator[None]:
+    """Serve the node's socket during the block, then let the calls in progress finish."""
+    from mesh.api.socket import server  # noqa: PLC0415 - only on request
+
+    stop, stopped = trio.Event(), trio.Event()
+
+    async def run() -> None:
+        await server.serve(node, listener, stop, on_down=_refuse_to_stop)
+        stopped.set()
+
+    with server.bind_socket(node.home) as listener:
+        async with BackgroundTasks() as background:
+            background.group.start_soon(run)
+            yield
+            stop.set()
+            await stopped.wait()

@@ -1,0 +1,48 @@
+"""The loop of every background service that polls."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import NoReturn
+
+import trio
+
+from mesh.core.effects import Log
+from mesh.core.errors import DamagedRecord, MeshError
+from mesh.node.node import Node
+
+
+async def poll(
+    node: Node,
+    name: str,
+    step: Callable[[], Awaitable[float | None]],
+    period_s: float,
+    *,
+    starts_now: bool = False,
+    report: Callable[[Exception], None] | None = None,
+    survives: type[Exception] = MeshError,
+) -> NoReturn:
+    """
+    Call *step* every *period_s* until cancelled. It may return another pause, in seconds.
+
+    A damaged record has the node's state rebuilt. An error of the class *survives* is reported
+    once while it repeats, by *report* or as a warning about the service *name*; the next pass tries
+    again. Any other error ends the loop.
+    """
+    pause_s, last_error = None, ""
+    if not starts_now:
+        await trio.sleep(period_s)
+    while True:
+        try:
+            pause_s, last_error = await step(), ""
+        except DamagedRecord as error:
+            pause_s = None
+            node.distrust(error)
+        except survives as error:
+            pause_s, text = None, f"{type(error).__name__}: {error}"
+            if text != last_error and report is not None:
+                report(error)
+            elif text != last_error:
+                node.log(Log("warning", "service.retrying", (("what", name), ("error", text))))
+            last_error = text
+        await trio.sleep(period_s if pause_s is None else pause_s)
