@@ -17,7 +17,7 @@ from capability.ids import root_worknode
 from capability.keys import SeedSigner
 from capability.permissions import DELEGATE, MEMBER
 from capability.ticket import Ticket
-from mesh.api.sdk import embedded
+from mesh.api import embedded
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import Create, SetRegister
