@@ -22,6 +22,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from mesh.storage import Home
+from tests.cli.forked import run_mesh
 
 REPOSITORY: Final = Path(__file__).resolve().parents[2]
 COMMAND_S_MAX: Final = 90.0
@@ -138,10 +139,13 @@ class Machine:
         return done.stdout
 
     def _run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        env = self._environment(variables)
+        if not self.prefix:
+            return run_mesh(arguments, env=env, timeout_s=COMMAND_S_MAX, cwd=REPOSITORY)
         return subprocess.run(
             [*self.prefix, sys.executable, "-m", "cli", *arguments],
             cwd=REPOSITORY,
-            env=self._environment(variables),
+            env=env,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

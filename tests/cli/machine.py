@@ -7,10 +7,11 @@ import json
 import os
 import signal
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Any
+
+from tests.cli.forked import run_mesh
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Options for a node that uses only loopback, on a free port.
@@ -21,6 +22,9 @@ RUN_S_MAX = 60
 class Machine:
     """One home, and commands on it."""
 
+    #: Set it to False in a test of start-up, so that each command starts a new interpreter.
+    is_forked = True
+
     def __init__(self, home: Path) -> None:
         self.home = home
 
@@ -29,15 +33,13 @@ class Machine:
     ) -> subprocess.CompletedProcess[str]:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
         environment |= {"PYTHONPATH": str(ROOT), "COLUMNS": "200", **more}
-        return subprocess.run(
-            [sys.executable, "-m", "cli", "--home", str(self.home), *arguments],
-            input=stdin,
-            capture_output=True,
-            text=True,
+        return run_mesh(
+            ["--home", str(self.home), *arguments],
             env=environment,
+            timeout_s=RUN_S_MAX,
+            stdin=stdin,
             cwd=cwd,
-            timeout=RUN_S_MAX,
-            check=False,
+            is_forked=self.is_forked,
         )
 
     def ok(self, *arguments: str, stdin: str = "", cwd: Path | None = None, **more: str) -> Any:

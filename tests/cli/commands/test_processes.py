@@ -207,7 +207,7 @@ def test_sandbox_has_no_key_and_one_writable_folder(ready: Machine, tmp_path: Pa
     """
     environment = ("--env", f"PROGRAM={sys.executable}", "--env", f"PYTHONPATH={ROOT}")
     ready.ok("spawn", "--sandbox", *environment, "--", "sh", "-c", script, cwd=folder)
-    text = _until(lambda: "sandbox" in (text := ready.ok("logs", "sh")["text"]) and text)
+    text = _until(lambda: "Made in a" in (text := ready.ok("logs", "sh")["text"]) and text)
     assert "Read-only file system" in text and "\n0\n0\n" in text and "✓ created" in text
     assert (folder / "inside").exists() and not (tmp_path / "outside").exists()
 
