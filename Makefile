@@ -11,15 +11,17 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-agents slow seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-full test-agents slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
-	@echo "make quick   lint and the fast tests"
-	@echo "make test    everything CI runs: format, lint, types, tests"
+	@echo "make quick   lint, and the tests of make test without the journeys"
+	@echo "make test    format, lint, types, each rule's tests and the main journeys"
+	@echo "make test-full  the other journeys and the expensive cases; CI runs both"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
-	@echo "make slow    the long tests, with new random examples on every run"
-	@echo "make coverage  measure line coverage; make mutants: run mutation testing"
+	@echo "make slow    the long tests, with new seeds and examples (MINUTES=$(MINUTES))"
+	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
+	@echo "make coverage  measure coverage; make mutants: run mutation testing"
 	@echo "make seeds   simulate with new seeds and all faults, and record the results (MOST=runs)"
 	@echo "make bench   run the benchmarks, including comparisons with pycrdt and loro"
 	@echo "make docs    build the documentation into reports/docs"
@@ -61,28 +63,31 @@ demo: $(RUNS)
 # JOBS=0 runs them serially, in one process.
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
 JOBS  ?= $(shell expr 2 '*' $(CORES))
+PYTEST := $(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8
+# The markers of the tiers after the first.
+LATER := full or slow or bench
+# The time budget of `make slow`.
+MINUTES ?= 20
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
 # One process compiles the tests while mypy runs; otherwise every pytest worker would do that.
 # pytest runs last, so that its summary is the last line printed.
-test quick: export PYTHONDONTWRITEBYTECODE :=
+test test-full quick slow: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@$(BIN)/python -m pytest -n 0 --collect-only --quiet >/dev/null 2>&1 & \
 	  echo $(BIN)/mypy; $(BIN)/mypy; status=$$?; wait; exit $$status
-	$(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8 --dist worksteal
+	$(PYTEST) --dist worksteal -m 'not ($(LATER))'
+
+test-full: $(READY)
+	$(PYTEST) --dist worksteal -m 'full and not (slow or bench)'
 
 lint: $(READY)
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports
 
-# In-process tests, selected by path so that the others are not even collected.
-QUICK := tests/crdt tests/capability tests/vectors \
-  $(addprefix tests/mesh/,worknode channel gossip triggers replica consensus operations features)
-
 quick: lint
-	$(BIN)/python -m pytest --quiet -n $(CORES) --maxprocesses=8 --dist worksteal \
-	  --hypothesis-profile=few -m 'not (integration or slow or bench)' $(QUICK)
+	$(PYTEST) --quiet --dist worksteal --hypothesis-profile=few -m 'not (integration or $(LATER))'
 
 # The pinned coding agents, about 1.2 GB. They run only in a network namespace with nothing but
 # loopback, with an empty environment. Their homes are not in /tmp, which Codex may always write to.
@@ -104,10 +109,19 @@ $(VENV)/.fuzz: $(READY)
 	@$(PIP) install --editable '.[fuzz]' || echo "no fuzzer for this Python: not fuzzed" >&2
 	@touch $@
 
-# A separate cache, so that `pytest --last-failed` reruns only the quick tests.
+# Tests are handed out one by one and in order, so that the campaigns come last (tests/tiers.py).
+# A separate cache, so that `pytest --last-failed` reruns only the other tiers.
 slow: $(READY) $(VENV)/.fuzz
-	$(BIN)/python -m pytest -m slow --hypothesis-profile=slow --timeout=3600 \
+	$(PYTEST) --dist load --maxschedchunk=1 -m 'slow or hypothesis' --hypothesis-profile=slow \
+	  --minutes=$(MINUTES) --timeout=3600 --ignore=tests/mutants \
 	  -o cache_dir=.pytest_cache/slow --junit-xml=reports/slow.xml
+
+# Resumes if interrupted.
+fuzz: $(VENV)/.fuzz
+	$(BIN)/python -m tests.fuzz --all
+
+breaks: $(READY)
+	$(PYTEST) -m slow tests/mutants
 
 # Not part of `make test`, whose run time it would double. The uncovered lines are printed too.
 COVERING := tests/crdt tests/capability tests/vectors tests/mesh/engine tests/mesh/replica \
@@ -136,7 +150,7 @@ bench: $(READY)
 	$(PIP) install --editable '.[bench]'
 	$(BIN)/python -m tests.bench $(QUESTIONS)
 
-# Needs no network. `make test` also builds the docs, and fails on a broken link.
+# Needs no network. `make test-full` also builds the docs, and fails on a broken link.
 docs: $(READY)
 	@NO_MKDOCS_2_WARNING=1 $(BIN)/mkdocs build --strict --quiet
 	@echo "reports/docs/index.html"

@@ -1,8 +1,4 @@
-"""
-Shared test setup: hypothesis profiles, SIGINT handling, and this run's random seeds.
-
-The seeds are printed at the end of the run.
-"""
+"""Shared test setup: hypothesis profiles, SIGINT handling, the tiers and the random seed."""
 
 import os
 import random
@@ -11,6 +7,8 @@ import signal
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
+pytest_plugins = ["tests.tiers"]
+
 # A shell starts background jobs with SIGINT ignored, which their children would inherit.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -18,19 +16,19 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # The same examples on every machine and in every run, because a flaky test alerts the wrong person.
 # No deadline either: it would measure the machine, and pytest's timeout still applies.
 settings.register_profile(
-    "default", max_examples=100, derandomize=True, deadline=None, print_blob=True
+    "default", max_examples=50, derandomize=True, deadline=None, print_blob=True
 )
-# New examples on every run, many of them: `make slow`.
+# New examples on every run: `make slow`. `pytest_configure` sets their number.
 settings.register_profile(
     "slow",
-    max_examples=5_000,
-    stateful_step_count=200,
+    derandomize=False,
+    database=None,
     deadline=None,
     print_blob=True,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )
-# For thousands of runs (`make mutants`), and for line coverage (`make coverage`). A failing example
-# is enough there; shrinking it would cost more than everything else.
+# For thousands of runs (`make mutants`), and for `make coverage`. A failing example is enough
+# there; shrinking it would cost more than everything else.
 settings.register_profile(
     "few",
     settings.get_profile("default"),
@@ -40,45 +38,24 @@ settings.register_profile(
 )
 settings.load_profile("default")
 
-#: The first of the seeds that `tests/simulations/test_seeds.py` runs.
-SEED = "MESH_SIM_SEED"
-#: The name of the test property whose values are printed at the end, from any worker process.
-SUMMARY = "summary"
+#: Examples of each property in the profile `slow`, per minute of the time budget.
+EXAMPLES_PER_MINUTE = 5
 
 
-def pytest_configure() -> None:
-    # Worker processes inherit the variable, so all use the same seed.
-    os.environ.setdefault(SEED, str(random.SystemRandom().randrange(1 << 32)))
-
-
-#: Test files that take long. They are marked `integration`, so `make quick` leaves them out.
-LONG = (
-    "capability/test_histories.py",
-    "crdt/test_lattice.py",
-    "features/backup/test_snapshots.py",
-    "features/monitoring/test_causes.py",
-    "features/monitoring/test_peer_down.py",
-    "features/tasks/test_regions.py",
-    "gossip/test_network.py",
-    "gossip/test_soak.py",
-    "gossip/test_views.py",
-    "replica/state/test_compare.py",
-    "replica/test_members.py",
-    "replica/test_order.py",
-    "worknode/test_equivalence.py",
-)
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--minutes", type=float, default=20, help="The slow tests' time budget.")
 
 
 @pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_configure(config: pytest.Config) -> None:
+    # Worker processes inherit the variable, so all use the same seed.
+    os.environ.setdefault("MESH_SIM_SEED", str(random.SystemRandom().randrange(1 << 32)))
+    examples = max(50, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))
+    settings.register_profile("slow", settings.get_profile("slow"), max_examples=examples)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
     for item in items:
-        if item.nodeid.partition("::")[0].endswith(LONG):
+        if not {"fresh", "machine", "network"}.isdisjoint(item.fixturenames):
             item.add_marker(pytest.mark.integration)
-
-
-def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    reports = [*terminalreporter.getreports("passed"), *terminalreporter.getreports("failed")]
-    lines = [line for report in reports for name, line in report.user_properties if name == SUMMARY]
-    if lines:
-        terminalreporter.section("fresh seeds")
-        terminalreporter.write_line("\n".join(sorted(map(str, lines))))

@@ -136,6 +136,7 @@ def test_every_name_in_the_python_reference_exists() -> None:
             assert attribute in {getattr(node, "name", None) for node in nodes}, target
 
 
+@pytest.mark.full
 @pytest.mark.skipif(
     importlib.util.find_spec("material") is None or importlib.util.find_spec("mkdocs") is None,
     reason="what builds the site is not installed: pip install -e '.[docs]', or `make docs`",

@@ -18,7 +18,7 @@ import pytest
 from tests.cli.machine import ROOT, Machine
 from tests.released.test_mixed_versions import converge
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.full, pytest.mark.integration]
 
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 

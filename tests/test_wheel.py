@@ -14,6 +14,8 @@ from attrs import frozen
 
 from tests.cli.machine import LOOPBACK_ONLY
 
+pytestmark = pytest.mark.full
+
 ROOT = Path(__file__).resolve().parent.parent
 OURS = ("mesh", "crdt", "capability", "cli", "simulations")
 # An editable install by setuptools: its finder is consulted after every path entry.

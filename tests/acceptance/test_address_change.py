@@ -11,7 +11,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.netns import INTERFACE, NETWORK, run
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.full, pytest.mark.netns]
 
 NEW_ADDRESS = f"{NETWORK}.200"
 MOVE_S_MAX = 20.0

@@ -18,6 +18,8 @@ from mesh.storage.home import Home
 from tests.acceptance.systemd import skip_reason
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
+pytestmark = pytest.mark.full
+
 
 @contextmanager
 def container(home: Path, name: str) -> Iterator[int]:

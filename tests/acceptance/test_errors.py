@@ -12,6 +12,8 @@ from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Machines
 from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
 
+pytestmark = pytest.mark.full
+
 LOOPBACK = ("--listen", "127.0.0.1:0", "--no-mdns")
 HOUR_MS = 3_600_000
 SKEW_S_MAX = 60

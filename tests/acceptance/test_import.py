@@ -11,7 +11,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import wait_equal
 from tests.acceptance.test_three_machines import form_mesh
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(120)]
 
 LINES = 910
 ISSUES = 898

@@ -8,7 +8,7 @@ from tests.acceptance import random_writes
 from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.full, pytest.mark.netns]
 
 JOIN_S_MAX = 20.0
 PASS_ON_S_MAX = 5.0

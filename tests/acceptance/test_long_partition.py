@@ -15,7 +15,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.netns import INTERFACE, Host
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.full, pytest.mark.netns]
 
 WRITES = 10_000
 CUTS = 10

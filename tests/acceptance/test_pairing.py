@@ -16,7 +16,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import REPOSITORY, wait_equal, wait_until
 from tests.acceptance.netns import Host
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
 CODE = re.compile(r"The code is +(\d{3} \d{3})")
 WAIT_S_MAX = 40.0

@@ -15,7 +15,7 @@ from tests.acceptance.netns import Host
 from tests.acceptance.test_shared_work import JOBS, wait_done, workers
 from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
 REGIONS = ("us-east", "us-west", "eu")
 #: Tasks that stay queued while all agents of their region are busy.

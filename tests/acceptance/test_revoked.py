@@ -9,7 +9,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import describe, wait_equal, wait_until
 from tests.acceptance.test_three_machines import form_mesh
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
 DAY_MS = 86_400_000
 HEAL_S_MAX = 30.0

@@ -19,7 +19,7 @@ from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import HEAL_S_MAX, form_mesh
 from tests.acceptance.tracker import DATA
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(240)]
 
 JOBS = 4
 #: Long enough for both sides' leases to expire, with one-second heartbeats.

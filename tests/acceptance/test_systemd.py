@@ -13,6 +13,8 @@ import pytest
 
 from tests.acceptance.systemd import ManagedMachine, skip_reason, systemd
 
+pytestmark = pytest.mark.full
+
 #: An agent that claims the only task and holds it until it is killed.
 _AGENT = """
 import subprocess, sys, time

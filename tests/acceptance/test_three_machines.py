@@ -12,7 +12,7 @@ from tests.acceptance.conftest import Networks
 from tests.acceptance.machine import are_equal, describe, wait_equal, wait_until
 from tests.acceptance.netns import Host
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
 JOIN_S_MAX = 20.0
 HEAL_S_MAX = 10.0

@@ -1,5 +1,5 @@
 """
-Ten minutes of faults on three hosts, checked against a ledger that the commands keep themselves.
+Faults on three hosts, checked against a ledger that the commands keep themselves.
 
 The faults are killed and terminated workers, killed nodes, partitions and a full disk. One worker
 is broken throughout. The test also plays the person who decides about interrupted exclusive tasks.
@@ -7,7 +7,6 @@ is broken throughout. The test also plays the person who decides about interrupt
 
 from __future__ import annotations
 
-import os
 import random
 import signal
 import subprocess
@@ -30,9 +29,8 @@ from tests.acceptance.machine import REPOSITORY, CallFailed, wait_equal, wait_un
 from tests.acceptance.netns import Host
 from tests.acceptance.test_three_machines import form_mesh
 
-pytestmark = [pytest.mark.netns, pytest.mark.slow, pytest.mark.timeout(1_200)]
+pytestmark = [pytest.mark.netns, pytest.mark.slow(shares=2)]
 
-DURATION_S = float(os.environ.get("MESH_SOAK_S", "600"))
 TASKS_PER_ROUND = 8
 #: A worker that is ended this soon after a command may not have stored the result yet.
 UNSTORED_S = 1.5
@@ -162,11 +160,11 @@ class Soak:
         filler.unlink()
         time.sleep(5)
 
-    def run(self) -> None:
+    def run(self, duration_s: float) -> None:
         faults = [self.kill_worker, self.terminate_worker, self.kill_node]
         faults += [self.kill_node_then_worker, self.partition, self.fill_disk]
-        end_s = time.monotonic() + DURATION_S
-        while time.monotonic() < end_s:
+        end_s = time.monotonic() + duration_s
+        while not self.faults or time.monotonic() < end_s:
             self.random.shuffle(faults)
             for fault in faults:
                 self.add_tasks()
@@ -232,7 +230,9 @@ def check_ledger(soak: Soak, shown: dict[str, Any]) -> int:
     return len(missing)
 
 
-def test_no_work_is_lost_or_falsely_completed(network: Networks, tmp_path: Path) -> None:
+def test_no_work_is_lost_or_falsely_completed(
+    network: Networks, tmp_path: Path, share_s: float
+) -> None:
     seed = random.SystemRandom().randrange(1 << 32)
     print(f"seed {seed}")
     hosts = network(["one", "two", "three"])
@@ -248,7 +248,7 @@ def test_no_work_is_lost_or_falsely_completed(network: Networks, tmp_path: Path)
             host.up("--beat", "1")
             soak.start_worker(host)
         soak.start_worker(hosts[1], BROKEN)
-        soak.run()
+        soak.run(share_s)
         wait_until(
             "no task is stuck",
             soak.is_finished,

@@ -128,6 +128,7 @@ def batches(monkeypatch: pytest.MonkeyPatch) -> Counter[Driver[Any]]:
     return counts
 
 
+@pytest.mark.full
 async def test_a_node_under_one_bad_peers_load_keeps_working(
     tmp_path: Path, batches: Counter[Driver[Any]]
 ) -> None:

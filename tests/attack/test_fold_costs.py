@@ -35,6 +35,7 @@ def chain(parent: bytes, depth: int) -> list[Op]:
     return creates
 
 
+@pytest.mark.full
 def test_deep_creation_chain_is_walked_once() -> None:
     scenario = Scenario()
     creates = chain(scenario.task, DEPTH)

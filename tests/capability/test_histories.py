@@ -18,9 +18,10 @@ from capability.ledger import Change, Ledger
 from capability.verdict import Reason, Verdict
 from tests.capability.histories import History, Proof, history
 from tests.capability.oracle import Result, evaluate
+from tests.tiers import tiered
 
 #: Histories are the most expensive examples, so they follow the Hypothesis profile.
-FEW = settings().max_examples < 100
+FEW = settings().max_examples < 50
 SEEDS = range(24 if FEW else 120)
 ORDERS = 3
 MOMENTS = 3
@@ -167,7 +168,7 @@ def check_order_independence(seed: int, *, steps: int, is_calm: bool) -> None:
     assert len(roots) == 1
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", tiered(SEEDS, quick=12, full=36))
 def test_validation_depends_only_on_the_set_of_entries(seed: int) -> None:
     check_order_independence(seed, steps=60 + seed % 4 * 50, is_calm=seed % 5 == 0)
 
@@ -186,6 +187,7 @@ def test_an_adoption_depends_only_on_required_grants() -> None:
     check_order_independence(100_292, steps=40, is_calm=True)
 
 
+@pytest.mark.full
 @pytest.mark.skipif(FEW, reason="few of them do not show everything")
 def test_histories_cover_their_intended_cases() -> None:
     reasons: Counter[Reason] = Counter()
@@ -210,7 +212,7 @@ def test_histories_cover_their_intended_cases() -> None:
     assert [reason for reason in Reason if not reasons[reason]] == NOT_IN_HISTORIES
 
 
-@pytest.mark.parametrize("seed", range(0, 3 * len(SEEDS), 9))
+@pytest.mark.parametrize("seed", tiered(range(0, 3 * len(SEEDS), 9), quick=8, full=12))
 def test_proofs_dropped_at_capacity_are_accepted_when_resent(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from random import Random
 
 import pytest
@@ -11,6 +10,7 @@ from capability.ledger import Ledger
 from capability.verdict import Verdict
 from tests.capability.dual_history import SPECIFICATION, dual_history
 from tests.capability.story import deliver
+from tests.tiers import Campaign, tiered
 
 pytestmark = pytest.mark.skipif(
     not SPECIFICATION.exists(), reason="the specification does not stand beside the project"
@@ -39,7 +39,7 @@ def agrees(seed: int) -> tuple[int, int]:
     return len(expected), len(story.entries)
 
 
-@pytest.mark.parametrize("first", range(0, 300, EACH))
+@pytest.mark.parametrize("first", tiered(range(0, 300, EACH), quick=1, full=3))
 def test_verdicts_match_the_specification(first: int) -> None:
     found = [agrees(seed) for seed in range(first, first + EACH)]
     counting, written = map(sum, zip(*found, strict=True))
@@ -47,8 +47,6 @@ def test_verdicts_match_the_specification(first: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 10_000, 500))
-def test_ten_thousand_fresh_histories_match_the_specification(first: int) -> None:
-    seed = int(os.environ["MESH_SIM_SEED"]) + 1_000
-    for number in range(first, first + 500):
-        agrees(seed + number)
+def test_fresh_histories_match_the_specification(campaign: Campaign) -> None:
+    for seed in campaign():
+        agrees(seed)

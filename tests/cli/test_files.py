@@ -56,6 +56,7 @@ def sha256(path: Path) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     "megabytes", [1, pytest.param(200, marks=[pytest.mark.slow, pytest.mark.timeout(600)])]
 )

@@ -118,6 +118,7 @@ main()
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("argv", [("up", "--foreground", *LOOPBACK_ONLY), ("watch",), ("list",)])
 def test_interrupt_during_command_loading(founded: Machine, argv: Sequence[str]) -> None:
     """After Python's own start-up, an interrupt prints at most our one line."""

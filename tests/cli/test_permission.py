@@ -27,9 +27,12 @@ COMMANDS = [
     ("down",),
 ]
 
-pytestmark = pytest.mark.skipif(
-    bool(AS_USER) and shutil.which("setpriv") is None, reason="root without setpriv"
-)
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.skipif(
+        bool(AS_USER) and shutil.which("setpriv") is None, reason="root without setpriv"
+    ),
+]
 
 
 @pytest.fixture

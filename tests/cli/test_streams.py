@@ -33,6 +33,7 @@ def in_shell(machine: Machine, command: str) -> subprocess.CompletedProcess[str]
     )
 
 
+@pytest.mark.full
 def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
     run = in_shell(founded, "mesh join - --home /nowhere <&-; echo $?")
     assert run.stdout == "2\n" and run.stderr.startswith("mesh: no invitation ticket")
@@ -40,6 +41,7 @@ def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
     assert run.returncode == 0 and "0 created" in run.stdout and "Empty" in run.stdout, run
 
 
+@pytest.mark.full
 @needs_full
 def test_output_write_failure_is_reported_in_one_line(founded: Machine) -> None:
     for arguments in ("create Kept", "--json create Kept", "help exit-codes"):
@@ -50,6 +52,7 @@ def test_output_write_failure_is_reported_in_one_line(founded: Machine) -> None:
     assert [found["title"] for found in founded.ok("list")] == ["Kept", "Kept"]
 
 
+@pytest.mark.full
 @needs_full
 def test_error_keeps_its_exit_code_with_any_streams(founded: Machine) -> None:
     run = in_shell(founded, "mesh --json show /nothing >/dev/full")

@@ -10,6 +10,7 @@ from datetime import datetime
 from functools import partial
 from pathlib import Path
 
+import pytest
 import trio
 from attrs import define
 
@@ -62,6 +63,7 @@ def set_up_terminal(folder: Path, page: str) -> Terminal:
     return Terminal(folder)
 
 
+@pytest.mark.full
 async def test_unattended_run_works_as_documented(tmp_path: Path, clock: Clock) -> None:
     page = PAGE.read_text()
     terminal, stop = set_up_terminal(tmp_path, page), trio.Event()

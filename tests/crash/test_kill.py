@@ -1,12 +1,10 @@
 """SIGKILL under heavy writes: acknowledged writes survive, no log forks, and peers converge.
 
-The long run also simulates power loss on every other kill. It records completed campaigns, so it
-can be stopped and resumed.
+The long run also simulates power loss on every other kill.
 """
 
 from __future__ import annotations
 
-import json
 import random
 from pathlib import Path
 from typing import Final
@@ -15,12 +13,11 @@ import pytest
 from attrs import evolve
 
 from mesh.node import crashpoints
-from tests.crash.rounds import ROOT, Kill, crash_harness
+from tests.crash.rounds import Kill, crash_harness
+from tests.tiers import Campaign
 
-TALLY: Final = ROOT / ".slow" / "crash.jsonl"
-#: Pairs of homes in the long run; each is killed at all crash points and as often at random.
-CAMPAIGNS: Final = 8
-KILLS_MIN: Final = 200
+pytestmark = pytest.mark.full
+
 #: Outages simulated per kill that has any; the next round starts from the last one.
 OUTAGES: Final = 10
 
@@ -53,38 +50,13 @@ async def test_acknowledged_writes_survive_sigkill(tmp_path: Path, storms: str) 
         assert harness.acknowledged > 10 * harness.rounds
 
 
-async def campaign(folder: Path, seed: int) -> dict[str, int]:
-    """Kill one home at all crash points, and as often at random times."""
+@pytest.mark.slow(shares=2)
+async def test_kills_and_losses_of_power_lose_nothing(tmp_path: Path, campaign: Campaign) -> None:
+    """For each seed, one home is killed at all crash points, and as often at random times."""
     points = crashpoints.NAMES
-    async with crash_harness(folder, storms=("founder", "member")[seed % 2]) as harness:
-        for kill in kills_of(seed, points=points, at_random=len(points), outages=OUTAGES):
-            await harness.round(kill, seed=seed)
-        return {
-            "seed": seed,
-            "kills": harness.rounds,
-            "outages": harness.outages,
-            "acknowledged": harness.acknowledged,
-        }
-
-
-def tallied() -> list[dict[str, int]]:
-    return [json.loads(line) for line in TALLY.read_text().splitlines()] if TALLY.exists() else []
-
-
-@pytest.mark.slow
-async def test_two_hundred_kills_lose_nothing(tmp_path: Path) -> None:
-    TALLY.parent.mkdir(exist_ok=True)
-    for seed in sorted(set(range(CAMPAIGNS)) - {row["seed"] for row in tallied()}):
-        row = await campaign(tmp_path / f"{seed}", seed)
-        with TALLY.open("a") as file:
-            file.write(json.dumps(row) + "\n")
-    kills = sum(row["kills"] for row in tallied())
-    outages = sum(row["outages"] for row in tallied())
-    acknowledged = sum(row["acknowledged"] for row in tallied())
-    print(
-        f"{kills} kills and {outages} losses of power, {acknowledged} acknowledged writes: "
-        "0 lost, 0 forks"
-    )
-    assert kills >= KILLS_MIN
-    # The next run starts from scratch.
-    TALLY.unlink()
+    for seed in campaign():
+        storms = ("founder", "member")[seed % 2]
+        async with crash_harness(tmp_path / f"{seed}", storms=storms) as harness:
+            for kill in kills_of(seed, points=points, at_random=len(points), outages=OUTAGES):
+                await harness.round(kill, seed=seed)
+            assert harness.rounds == 2 * len(points) and harness.outages and harness.acknowledged

@@ -28,6 +28,8 @@ from tests.crash.power import Disk, Step, read_trace, traced
 from tests.crash.rounds import CHANCES, ROOT, Kill, crash_harness
 from tests.worst.homes import checkpoint, pair, up
 
+pytestmark = pytest.mark.full
+
 COMMITS = """
 import os, sys
 from pathlib import Path

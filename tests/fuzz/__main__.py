@@ -3,7 +3,7 @@ Fuzz one decoder: `python -m tests.fuzz TARGET --seconds 600`.
 
 Inputs that reach new code are added to the corpus folder. Failing inputs are written to
 `tests/fuzz/crashers/TARGET`, where the quick tests replay them. `python -m tests.fuzz --all` runs
-or resumes the long campaign of `make slow`, and `--table` shows its progress.
+or resumes the long campaign of `make fuzz`, and `--table` shows its progress.
 """
 
 from __future__ import annotations

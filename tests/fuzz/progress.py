@@ -23,6 +23,8 @@ from tests.fuzz.campaign import RunStats, campaign
 from tests.fuzz.target import MODULES, ROOT
 
 PROGRESS_FILE: Final = ROOT / ".slow" / "fuzz.jsonl"
+#: New inputs are stored here, not in the committed corpus.
+FOUND: Final = PROGRESS_FILE.parent / "corpus"
 #: CPU time per target. Set `FUZZ_SECONDS=60` for a shorter campaign.
 SECONDS: Final = int(os.environ.get("FUZZ_SECONDS", "600"))
 #: Wall time of one run: the most that an interruption loses, or that the last run overshoots.
@@ -89,10 +91,8 @@ def total(name: str, code: str) -> RunStats:
 def fuzz(name: str) -> RunStats:
     """Fuzz a target until it has used its CPU time or a failure is found."""
     code = code_hash(name)
-    # New inputs are stored next to the progress file, not in the committed corpus.
-    corpus = PROGRESS_FILE.parent / "corpus" / name
     while (done := total(name, code)).cpu_s < SECONDS:
-        tally = campaign(name, corpus, seconds=RUN_S)
+        tally = campaign(name, FOUND / name, seconds=min(RUN_S, SECONDS))
         PROGRESS_FILE.parent.mkdir(exist_ok=True)
         with PROGRESS_FILE.open("a") as file:
             file.write(json.dumps(asdict(Row.of(tally, code))) + "\n")

@@ -16,9 +16,9 @@ def test_every_guarantee_has_a_mutation() -> None:
     assert {broken.guarantee for broken in BREAKS} == GUARANTEES
 
 
-@pytest.mark.parametrize("broken", BREAKS, ids=lambda broken: f"{broken.guarantee} {broken.name}")
-def test_mutation_still_applies_to_the_source(broken: Break) -> None:
-    assert still_applies(broken), f"{broken.path} changed: update the seeded bug"
+def test_every_mutation_still_applies_to_the_source() -> None:
+    stale = [(broken.path, broken.name) for broken in BREAKS if not still_applies(broken)]
+    assert not stale, "these files changed: update the seeded bugs"
 
 
 @pytest.mark.slow

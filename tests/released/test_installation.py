@@ -18,7 +18,7 @@ from mesh.node.clock import OFFSET_VARIABLE
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
 from tests.released.sample import AGENTS, unpack
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.full, pytest.mark.integration]
 
 
 class Installation(Machine):

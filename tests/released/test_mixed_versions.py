@@ -84,6 +84,7 @@ def test_old_and_new_node_share_a_backlog(machines):
         ] * 3
 
 
+@pytest.mark.full
 def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
     node, client = machines
     client.home = node.home
@@ -100,6 +101,7 @@ def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
     assert node.ok("show", task)["status"] == "completed"
 
 
+@pytest.mark.full
 def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_review(tmp_path):
     new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
     try:
@@ -130,6 +132,7 @@ def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_revie
         old.end()
 
 
+@pytest.mark.full
 def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machines):
     founder, member = machines
     member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
@@ -145,6 +148,7 @@ def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machin
     assert len(set(tasks)) == 2
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("machines", [-1], indirect=True, ids=["new-founder"])
 def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
     new, old = machines
@@ -158,6 +162,7 @@ def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
     assert (shown["when"], shown["status"]) == ("title = go", "enabled")
 
 
+@pytest.mark.full
 def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
     new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
     try:

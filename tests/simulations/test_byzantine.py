@@ -83,6 +83,7 @@ def refusals(world: World) -> int:
     )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_byzantine_fault_takes_effect_and_harms_no_honest_host(kind: str) -> None:
     result, world = cached_attack(kind)
@@ -136,6 +137,7 @@ def test_writes_acknowledged_before_turning_byzantine_are_kept() -> None:
         assert all(table.should_apply(table.number[entry.id]) for entry in before)
 
 
+@pytest.mark.full
 def test_same_seed_gives_the_same_byzantine_behaviour() -> None:
     assert run_attack("garbage")[0] == run_attack("garbage")[0]
 

@@ -90,6 +90,7 @@ def test_json_includes_the_reproduction_commands(
     assert "smallest" not in passing and broken["smallest"] == f"{reproduction} --only none"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("report", [False, True])
 def test_a_crash_is_a_violation_with_a_reproduction_command(
     capsys: pytest.CaptureFixture[str],

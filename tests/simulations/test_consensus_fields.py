@@ -15,6 +15,7 @@ from simulations.consensus_fields import FIELD, ConsensusFieldLoad
 from simulations.watch import Violation
 from simulations.world import World
 from tests.simulations.test_exclusive_tasks import inject_faults
+from tests.tiers import Campaign, tiered
 
 FAULTS = (
     *("halves", "minority", "isolated", "bridge", "one_way", "flapping"),
@@ -58,12 +59,13 @@ def run_with_faults(seed: int, *, hosts: int, nodes: int, for_s: int) -> Consens
     return agents
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", tiered(range(2), quick=1))
 def test_field_is_linearizable(seed: int) -> None:
     agents = run_with_faults(seed, hosts=4, nodes=2, for_s=10)
     assert agents.succeeded > 20 and agents.lost_race > 5
 
 
+@pytest.mark.full
 def test_field_is_linearizable_after_voters_forget_the_value(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -75,12 +77,12 @@ def test_field_is_linearizable_after_voters_forget_the_value(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3_600)
-def test_three_hundred_histories() -> None:
-    for seed in range(3_000, 3_300):
+def test_many_histories(campaign: Campaign) -> None:
+    for seed in campaign():
         run_with_faults(seed, hosts=4, nodes=2, for_s=25)
 
 
+@pytest.mark.full
 def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug: voters accept every change, so a concurrent write is lost."""
     apply = Registers.apply

@@ -1,5 +1,6 @@
 """Each seeded bug is detected by its intended checker, and nothing is reported without it."""
 
+import os
 import time
 from functools import lru_cache
 
@@ -9,8 +10,9 @@ from attrs import evolve
 from simulations.checkers import CHECKERS
 from simulations.drills import DRILLS, Finding, hunt
 from simulations.run import simulate
+from tests.tiers import tiered
 
-#: The time limit for finding a seeded bug, on one core.
+#: The CPU time within which a seeded bug must be found.
 FOUND_WITHIN_S = 300.0
 
 
@@ -23,15 +25,17 @@ def finding_of(name: str) -> Finding:
     return finding
 
 
-@pytest.mark.parametrize("name", DRILLS)
+@pytest.mark.parametrize("name", tiered(DRILLS, quick=4))
 def test_a_seeded_bug_is_found(name: str) -> None:
     assert finding_of(name).checker in DRILLS[name].found_by
 
 
+@pytest.mark.full
 def test_every_checker_is_the_first_to_find_some_bug() -> None:
     assert {finding_of(name).checker for name in DRILLS} >= set(CHECKERS)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", DRILLS)
 def test_without_the_bug_nothing_is_found(name: str) -> None:
     drill = DRILLS[name]
@@ -47,11 +51,11 @@ def test_seeded_bug_is_removed_after_the_run() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRILLS)
 def test_a_seeded_bug_is_found_by_fresh_seeds(name: str) -> None:
-    drill, begin_s = DRILLS[name], time.monotonic()
-    first = 1_000_000 + int(time.time())
+    drill, begin_s = DRILLS[name], time.process_time()
+    first = int(os.environ["MESH_SIM_SEED"])
     for seed in range(first, first + 1_000):
         finding = hunt(drill, [seed])
         if finding is not None:
             assert finding.checker in drill.found_by, finding
             return
-        assert time.monotonic() - begin_s < FOUND_WITHIN_S, f"not found since seed {first}"
+        assert time.process_time() - begin_s < FOUND_WITHIN_S, f"not found since seed {first}"

@@ -19,6 +19,7 @@ from simulations.run import recover
 from simulations.strike import draw_schedule
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World
+from tests.tiers import Campaign, tiered
 
 FAULTS = (
     "halves",
@@ -88,22 +89,16 @@ def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] 
     recover(world)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", tiered(range(2), quick=0, full=1))
 def test_exclusive_task_never_has_two_holders(seed: int) -> None:
     agents = run_with_faults(seed, hosts=5, tasks=3, minutes=3)
     assert agents.acquired > 20 and agents.handovers > 2
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(3_600)
-@pytest.mark.parametrize("first", range(10_000, 11_000, 100))
-def test_a_thousand_histories(first: int) -> None:
-    for seed in range(first, first + 100):
-        try:
-            run_with_faults(seed, hosts=5, tasks=3, minutes=3)
-        except (AssertionError, Violation) as error:
-            error.add_note(f"seed {seed}")
-            raise
+def test_many_histories(campaign: Campaign) -> None:
+    for seed in campaign():
+        run_with_faults(seed, hosts=5, tasks=3, minutes=3)
 
 
 def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

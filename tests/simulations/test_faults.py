@@ -12,9 +12,10 @@ from simulations.faults.sampling import has_recovered_log, is_expendable
 from simulations.run import Plan, simulate, strikes_of
 from simulations.strike import Strike
 from simulations.world import World
+from tests.tiers import tiered
 
 
-@pytest.mark.parametrize("kind", FAULTS)
+@pytest.mark.parametrize("kind", tiered(FAULTS, quick=6))
 def test_each_fault_takes_effect_and_is_survived(kind: str) -> None:
     plan = Plan(
         seed=1,

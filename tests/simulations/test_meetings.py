@@ -9,15 +9,15 @@ from simulations.checkers import CHECKERS
 from simulations.coverage import key
 from simulations.faults import FAULTS
 from simulations.meetings import (
-    COVERAGE_MIN,
-    DEFAULT_FILE,
     gather,
     load,
     plan_of_seed,
     table,
     uncovered,
 )
+from simulations.run import simulate
 from simulations.tally import source_digest
+from tests.tiers import Campaign
 
 
 def test_every_fault_kind_is_injected_in_every_run() -> None:
@@ -55,12 +55,8 @@ def test_run_ends_at_full_coverage_or_on_a_violation(tmp_path: Path) -> None:
     assert any(line.split() == ["kill", "0", "0", "tree"] for line in table(tally).splitlines())
 
 
-@pytest.mark.slow
-def test_each_fault_kind_is_covered_often_by_each_checker(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    tally = gather(DEFAULT_FILE)
-    with capsys.disabled():
-        print(f"\n{table(tally)}")
-    assert tally["found"] == []
-    assert uncovered(tally, COVERAGE_MIN) == {}
+@pytest.mark.slow(shares=2)
+def test_runs_with_every_fault_kind_violate_no_invariant(campaign: Campaign) -> None:
+    """`python -m simulations.meetings` continues until every pair is covered often."""
+    for seed in campaign():
+        assert simulate(plan_of_seed(seed)).violations == ()

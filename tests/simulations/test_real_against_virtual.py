@@ -14,7 +14,7 @@ from tests.acceptance.machine import wait_equal, wait_until
 from tests.acceptance.netns import Host
 from tests.simulations.recordings import play_recording
 
-pytestmark = [pytest.mark.netns, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(180)]
 
 WRITES = 20
 

@@ -24,6 +24,7 @@ def plans() -> list[Plan]:
     return drawn + [plan_of(name, seed=first, nodes=4, minutes=4) for name in AGENT_SCENARIOS]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", range(SEEDS + len(AGENT_SCENARIOS)))
 def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]

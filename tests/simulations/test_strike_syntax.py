@@ -47,6 +47,7 @@ def test_a_single_host_kind_gets_one_strike_per_named_host() -> None:
     assert [s.hosts for s in parse_strikes(["crash_storm at us-west"], HOUR)] == [(1, 3, 5)]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("kind", FAULTS)
 def test_every_kind_can_be_requested(kind: str) -> None:
     width = max_targets(FAULTS[kind])

@@ -19,10 +19,12 @@ def expected() -> list[Result]:
     return [simulate(plan) for plan in PLANS]
 
 
+@pytest.mark.full
 def test_sweep_on_local_processes(expected: list[Result]) -> None:
     assert by_seed(list(sweep(simulate, PLANS, jobs=2))) == expected
 
 
+@pytest.mark.full
 def test_sweep_on_a_cluster_of_two_workers(expected: list[Result]) -> None:
     distributed = pytest.importorskip("distributed", reason="needs the extra: .[cluster]")
     with distributed.LocalCluster(

@@ -26,6 +26,7 @@ def test_another_seed_gives_another_trace() -> None:
     assert first != second
 
 
+@pytest.mark.full
 def test_the_order_of_hashes_does_not_matter() -> None:
     traces = {
         subprocess.run(
@@ -41,6 +42,7 @@ def test_the_order_of_hashes_does_not_matter() -> None:
     assert len(traces) == 1
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("signatures", ["stand-in", "ed25519"])
 def test_faults_of_all_kinds_are_survived(signatures: str) -> None:
     plan = Plan(seed=11, nodes=5, minutes=2, all_kinds=True, signatures=signatures)

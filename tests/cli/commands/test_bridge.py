@@ -92,6 +92,7 @@ def command(machine: Machine, *arguments: str, log: Path) -> Iterator[subprocess
         process.wait(30)
 
 
+@pytest.mark.full
 @pytest.mark.timeout(TIMEOUT_S + 60)
 def test_twenty_agents_do_each_task_once_despite_bridge_faults(
     running: Machine, tmp_path: Path

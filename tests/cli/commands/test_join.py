@@ -167,6 +167,7 @@ def test_join_without_reachable_peers_is_unavailable_and_continues_in_background
     two.wait_for_sync()
 
 
+@pytest.mark.full
 def test_interrupted_join_reports_what_continues(running: Machine, machine: Make) -> None:
     ticket = running.ok("invite", "--no-address")["ticket"]
     two, three = machine("two"), machine("three")

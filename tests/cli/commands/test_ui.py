@@ -145,6 +145,7 @@ def test_a_question_an_answer_a_rejection_an_approval_and_the_landing(
     page.one('[aria-label="Workers"] tbody', "two")
 
 
+@pytest.mark.full
 def test_a_page_follows_another_node_and_survives_a_restart(
     driver: Browser, running: Machine, machine: Callable[[str], Machine]
 ) -> None:
@@ -172,6 +173,7 @@ def test_a_page_follows_another_node_and_survives_a_restart(
     there.one("#live", "Live")
 
 
+@pytest.mark.full
 def test_markup_stays_inert_everywhere(driver: Browser, running: Machine) -> None:
     description = f"{MARKUP}\n\n[a](javascript:void(0)) ![b](http://127.0.0.1:1/b.png) **bold**"
     fields = {"description": f"{description}\n```html\n{MARKUP}\n```", "labels": "<img src=x>"}
@@ -209,6 +211,7 @@ def test_markup_stays_inert_everywhere(driver: Browser, running: Machine) -> Non
     assert all(url.startswith(page.run("return location.origin")) for url in loaded)
 
 
+@pytest.mark.full
 def test_a_task_is_created_edited_found_and_archived(driver: Browser, running: Machine) -> None:
     create(running, "web shop", kind="project")
     page = Page(driver, call(running, "ui")["url"])
@@ -243,6 +246,7 @@ def test_a_task_is_created_edited_found_and_archived(driver: Browser, running: M
     assert call(running, "show", node=task["id"])["path"] == task["path"]
 
 
+@pytest.mark.full
 def test_the_inbox_and_the_alerts_can_be_cleared(driver: Browser, running: Machine) -> None:
     call(running, "tell", to="all", text="May I drop the old table?", session="fixer")
     call(running, "tell", to="all", text="The sandbox is down", session="payer")
@@ -276,6 +280,7 @@ def test_the_inbox_and_the_alerts_can_be_cleared(driver: Browser, running: Machi
     assert [call(running, "show", node=task)["stage"] for task in failed] == ["ready", "ready"]
 
 
+@pytest.mark.full
 def test_filters_saved_views_and_bulk_actions(driver: Browser, running: Machine) -> None:
     web = [create(running, title, set={"labels": "web"}) for title in ("header", "footer")]
     other = create(running, "database")
@@ -307,6 +312,7 @@ def test_filters_saved_views_and_bulk_actions(driver: Browser, running: Machine)
         page.until(lambda: call(running, "show", node=other)["stage"] == stage, stage)  # noqa: B023
 
 
+@pytest.mark.full
 def test_the_keyboard_is_enough(driver: Browser, running: Machine) -> None:
     page = Page(driver, call(running, "ui")["url"])
     page.one("h3", "No tasks yet")
@@ -332,6 +338,7 @@ def test_the_keyboard_is_enough(driver: Browser, running: Machine) -> None:
     page.one("dialog .stage", "Done")
 
 
+@pytest.mark.full
 def test_every_view_is_readable_and_fits_a_phone(driver: Browser, running: Machine) -> None:
     broken = fail(running, "broken", "Traceback:\n  " + "long " * 50 + "\nOSError: no disk space")
     create(running, "next", after=[broken], priority="0", set={"due": "yesterday", "labels": "web"})
@@ -356,6 +363,7 @@ def test_every_view_is_readable_and_fits_a_phone(driver: Browser, running: Machi
         assert page.run(f"const one = {scrolled}; return one.scrollWidth <= one.clientWidth"), view
 
 
+@pytest.mark.full
 def test_an_address_signs_in_one_browser_once(driver: Browser, running: Machine) -> None:
     url = call(running, "ui")["url"]
     Page(driver, url).one("h3", "No tasks yet")

@@ -28,6 +28,7 @@ def unsaved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return home
 
 
+@pytest.mark.full
 def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
     unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -57,7 +57,7 @@ TOKENS: dict[str, dict[str, Any]] = {
     "token confined elsewhere": {"under": "/outside", "may": ["all"]},
 }
 KINDS = ("gated", "exclusive", "trigger")
-#: The combinations that `make test` tries; `make slow` tries the others.
+#: The combinations that `make test-full` tries; `make slow` tries the others.
 QUICK = {("worker", "gated"), *(("work token", kind) for kind in KINDS)}
 #: Callers that must not be able to change anything under test.
 UNPRIVILEGED = {"observer", "read token", "confined read token", "token confined elsewhere"}
@@ -172,6 +172,7 @@ async def check_exclusive(scenario: Scenario, call: Call, task: str) -> None:
         assert scenario.has(permissions.APPROVE), "taken from its holder"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("caller", "kind"),
     [
@@ -216,6 +217,7 @@ async def test_no_call_breaks_a_protection(tmp_path: Path, caller: str, kind: st
     assert statuses[400] < statuses.total() / 3, statuses
 
 
+@pytest.mark.full
 async def test_no_operation_leaks_outside_data_to_a_confined_token(tmp_path: Path) -> None:
     async with open_scenario(tmp_path, "confined token") as scenario:
         anna, site = scenario.anna, scenario.interfaces.site

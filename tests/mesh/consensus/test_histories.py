@@ -7,6 +7,7 @@ import os
 import pytest
 
 from tests.mesh.consensus.histories import run
+from tests.tiers import Campaign
 
 #: Histories of one quick run: a few seconds.
 SEEDS = 6
@@ -27,7 +28,5 @@ def test_random_history_satisfies_all_invariants(number: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("part", range(10))
-def test_thousand_histories_satisfy_all_invariants(part: int) -> None:
-    results = [run(first() + 100 * part + number) for number in range(100)]
-    assert len({kind for result in results for kind in result.strikes}) == KINDS
+def test_many_histories_satisfy_all_invariants(campaign: Campaign) -> None:
+    assert len({kind for seed in campaign(100) for kind in run(seed).strikes}) == KINDS

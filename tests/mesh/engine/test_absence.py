@@ -171,6 +171,7 @@ def _held(world: World) -> int:
     return sum(host.engine.replica.table.last for host in world.hosts.values())
 
 
+@pytest.mark.full
 def test_interrupted_resync_resumes(monkeypatch: pytest.MonkeyPatch) -> None:
     _interrupted_reconnect(FEW, WINDOW_BYTES // 16, monkeypatch)
 

@@ -224,6 +224,7 @@ def test_invalid_member_input_at_most_closes_its_link(data: st.DataObject) -> No
     check.converges(world)
 
 
+@pytest.mark.full
 def test_mutated_messages_from_a_member_never_raise() -> None:
     world, ann, caller = scripted_member()
     random, before = Random(11), check.situation(ann)

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from itertools import pairwise
 
+import hypothesis
 import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -34,6 +35,7 @@ from tests.mesh.forks.network import (
     small_buffers,
 )
 from tests.mesh.replica.raw_writer import RawWriter, create, put, raw_writer, root_writer
+from tests.tiers import Campaign
 
 #: The initial members, and the guests that depend on their grants.
 MEMBERS, GUESTS = ("mal", "dan"), ("gus", "hal")
@@ -201,6 +203,7 @@ def hash_of(entry: Entry, order: int) -> bytes:
     return bytes(byte ^ (order * 37 & 255) for byte in entry.id[order % 7 :])
 
 
+@pytest.mark.full
 def test_replicas_converge_for_any_entries_and_order() -> None:
     run_state_machine_as_test(
         Forks, settings=settings(max_examples=40, stateful_step_count=25, deadline=None)
@@ -208,10 +211,9 @@ def test_replicas_converge_for_any_entries_and_order() -> None:
 
 
 @pytest.mark.slow
-def test_replicas_converge_in_long_runs() -> None:
-    run_state_machine_as_test(
-        Forks,
-        settings=settings(
-            max_examples=1_500, stateful_step_count=60, derandomize=False, deadline=None
-        ),
-    )
+def test_replicas_converge_in_long_runs(campaign: Campaign) -> None:
+    for number in campaign():
+        run_state_machine_as_test(
+            hypothesis.seed(number)(lambda: Forks()),  # noqa: PLW0108 - the class must stay unseeded
+            settings=settings(max_examples=20, stateful_step_count=60, deadline=None),
+        )

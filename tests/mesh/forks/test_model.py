@@ -7,16 +7,20 @@ both replicas with the same log in the same order are tried once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import os
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
 from itertools import permutations, product
+from random import Random
 
 import pytest
 
 from tests.mesh.forks.network import HOSTS, ForkNetwork, by_seed, first, last, small_buffers
 from tests.mesh.forks.scenes import SCENES, Scene
 
-#: Cases per scenario, evenly sampled, in a short run and in a long one.
-FEW, MANY = 25, 20_000
+#: Cases per scenario in a short run, evenly sampled.
+FEW = 25
 
 
 def distributions(scene: Scene) -> Iterator[tuple[tuple[int, ...], tuple[int, ...]]]:
@@ -40,13 +44,18 @@ def stored_and_buffered(network: ForkNetwork) -> tuple[object, ...]:
     return tuple(tuple(r.table.ids) for r in replicas), tuple(waiting)
 
 
-def run(make: Callable[[], Scene], cases_max: int) -> int:
+def evenly(count: int) -> range:
+    # Odd, so that both orders of the second replica come.
+    return range(0, count, count // FEW | 1)
+
+
+def run(make: Callable[[], Scene], choose: Callable[[int], Iterable[int]] = evenly) -> int:
+    """Check the cases that *choose* picks, given their number; return how many were distinct."""
     scene = make()
     start = ForkNetwork(scene.mesh, scene.base)
     cases = list(distributions(scene))
     seen: set[object] = set()
-    # Odd, so that both orders of the second replica come.
-    for number in range(0, len(cases), len(cases) // cases_max | 1):
+    for number in choose(len(cases)):
         orders = cases[number]
         network = start.copy()
         for name, order in zip(HOSTS, orders, strict=False):
@@ -66,21 +75,28 @@ def run(make: Callable[[], Scene], cases_max: int) -> int:
 
 @pytest.mark.parametrize("make", SCENES)
 def test_replicas_converge_to_the_specified_state(make: Callable[[], Scene]) -> None:
-    assert run(make, FEW) > FEW // 3
+    assert run(make) > FEW // 3
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("make", SCENES)
 def test_replicas_with_full_buffers_converge(make: Callable[[], Scene]) -> None:
     with small_buffers():
-        assert run(make, FEW) > FEW // 3
+        assert run(make) > FEW // 3
 
 
-@pytest.mark.slow
+@pytest.mark.slow(shares=2)
 @pytest.mark.parametrize("is_small", [False, True])
 @pytest.mark.parametrize("make", SCENES)
-def test_every_order(make: Callable[[], Scene], is_small: bool) -> None:
-    if is_small:
-        with small_buffers():
-            run(make, MANY)
-    else:
-        run(make, MANY)
+def test_every_order(make: Callable[[], Scene], is_small: bool, share_s: float) -> None:
+    """The cases come in a new order on every run, until all are checked or the time is used up."""
+    end_s = time.monotonic() + share_s
+
+    def shuffled(count: int) -> Iterator[int]:
+        for number in Random(os.environ["MESH_SIM_SEED"]).sample(range(count), count):
+            yield number
+            if time.monotonic() > end_s:
+                return
+
+    with small_buffers() if is_small else nullcontext():
+        assert run(make, shuffled)

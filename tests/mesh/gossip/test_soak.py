@@ -12,6 +12,7 @@ from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Push
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
+from tests.tiers import tiered
 
 PAIRS = (("a", "b"), ("b", "c"), ("a", "c"), ("c", "d"))
 
@@ -107,7 +108,7 @@ class Disorder:
             self.world.disconnect(link)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", tiered(range(25), quick=5))
 def test_nodes_converge_after_random_faults(seed: int) -> None:
     disorder = Disorder(seed)
     world = disorder.world

@@ -124,11 +124,13 @@ def survives(world: World) -> None:
     assert spread.hops_most <= HOPS_MAX
 
 
+@pytest.mark.full
 def test_nodes_of_a_large_region_keep_some_links_each() -> None:
     world = large_world(2 * (ALL_PAIRS_MAX + 2), 2)
     survives(world)
 
 
+@pytest.mark.full
 def test_partitioned_sides_reconnect() -> None:
     world = large_world(ALL_PAIRS_MAX + 4, 1)
     numbers = range(len(world.hosts))

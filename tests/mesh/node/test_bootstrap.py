@@ -233,6 +233,7 @@ async def test_false_state_is_discarded_even_while_the_disk_fails(
         assert "a1" in tokens(beta) and "xx" not in tokens(beta)
 
 
+@pytest.mark.full
 def test_a_join_that_is_killed_while_it_writes_leaves_no_damage(tmp_path: Path) -> None:
     home = found_mesh(tmp_path / "a")
     program = """

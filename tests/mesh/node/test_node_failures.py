@@ -22,6 +22,7 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.storage import Home, SqliteStore
 from tests.mesh.node.test_node import LOOPBACK, converge, create, founded, ticket_from
+from tests.tiers import tiered
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -104,7 +105,10 @@ async def test_a_full_disk_refuses_writes_and_loses_nothing(
 
 @pytest.mark.parametrize(
     "setting",
-    ["before_commit:6", "in_commit:7", "after_commit:6", "after_committed:6", "before_reply:5"],
+    tiered(
+        ["before_commit:6", "in_commit:7", "after_commit:6", "after_committed:6", "before_reply:5"],
+        quick=1,
+    ),
 )
 @pytest.mark.parametrize("level", ["eventual", "local"])
 async def test_a_killed_node_has_what_it_acknowledged(

@@ -8,6 +8,8 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from mesh.storage.sqlite import SqliteStore
 from tests.mesh.storage.conformance import a_node, an_event
 
@@ -27,6 +29,7 @@ def acknowledged_before_kill(path: Path, delay_s: float) -> int | None:
     return int(last) if last else None
 
 
+@pytest.mark.full
 def test_acknowledged_commits_survive_kill_9_and_none_is_torn(tmp_path: Path) -> None:
     path = tmp_path / "mesh.db"
     rnd = random.Random(48213)

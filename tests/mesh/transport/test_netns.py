@@ -16,7 +16,7 @@ TAG = f"{os.getpid() % 10_000}"
 BRIDGE = f"wnbr{TAG}"
 HOSTS = {f"wna{TAG}": "10.78.0.1", f"wnb{TAG}": "10.78.0.2"}
 
-pytestmark = pytest.mark.netns
+pytestmark = [pytest.mark.full, pytest.mark.netns]
 
 FINDER = """
 import sys, trio

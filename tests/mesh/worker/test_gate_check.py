@@ -37,6 +37,7 @@ MEASURE = f"""#!/bin/sh
 """
 
 
+@pytest.mark.full
 def test_uncovered_function_is_rejected_by_name_and_the_fix_completes(
     running: Machine, repository: Path, git: Git
 ) -> None:

@@ -42,6 +42,7 @@ def check(workload: str, topology: str, algorithms: Sequence[str]) -> None:
         )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("topology", TOPOLOGIES)
 @pytest.mark.parametrize("workload", QUICK)
 def test_published_payloads_are_reproduced(workload: str, topology: str) -> None:

@@ -167,6 +167,7 @@ async def test_events_are_streamed_and_resumed(tmp_path: Path) -> None:
         assert (await site.ask("GET", "/v1/events?after=x")).status == 400
 
 
+@pytest.mark.full
 async def test_hundred_stalled_readers_do_not_affect_others(tmp_path: Path) -> None:
     async with open_site(tmp_path) as site:
 

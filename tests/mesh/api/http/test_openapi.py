@@ -32,6 +32,7 @@ with AuthenticatedClient(base_url=sys.argv[1], token=sys.argv[2]) as client:
 """
 
 
+@pytest.mark.full
 async def test_generated_client_works(tmp_path: Path) -> None:
     validator = pytest.importorskip("openapi_spec_validator")
     async with open_site(tmp_path) as site:

@@ -31,7 +31,8 @@ schemathesis = pytest.importorskip("schemathesis")
 requests = pytest.importorskip("requests")
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
-EXAMPLES = int(os.environ.get("MESH_SCHEMATHESIS_EXAMPLES", "50"))
+#: Examples per route. Each is a request, so there are fewer than for other properties.
+EXAMPLES = int(os.environ.get("MESH_SCHEMATHESIS_EXAMPLES", settings().max_examples // 10))
 #: After these the node is replaced, so they get few examples.
 ENDS_NODE = {"down", "leave"}
 _PATH_NAMES = {"folder", "file", "files", "path", "paths", "save", "export", "passphrase_file"}

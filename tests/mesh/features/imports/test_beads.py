@@ -191,6 +191,7 @@ def test_long_ids_texts_and_many_comments_fit_the_limits() -> None:
     assert import_counts(import_lines(node, lines(long))) == (0, 0, 1)
 
 
+@pytest.mark.full
 def test_real_export_is_imported_completely() -> None:
     if not MEDIUM.exists():
         pytest.skip(f"{MEDIUM} is not here")

@@ -72,6 +72,7 @@ async def test_the_tree_and_the_backlog_have_the_order_of_the_file(tmp_path: Pat
         assert [view["title"] for view in await member.do("ready", limit=300)] == titles
 
 
+@pytest.mark.full
 @pytest.mark.integration
 def test_a_list_that_the_last_release_imported_is_recognized(tmp_path: Path) -> None:
     old, new, file = ReleasedMachine(tmp_path / "a"), Machine(tmp_path / "a"), tmp_path / "a.md"

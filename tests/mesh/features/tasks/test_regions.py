@@ -87,6 +87,7 @@ async def wait_until_converged(nodes: Sequence[Node]) -> None:
             await trio.sleep(0.05)
 
 
+@pytest.mark.full
 async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
     """Each region has 100 agents, and 50 extra tasks wait in one of them."""
     home = founded(tmp_path / "us-east")

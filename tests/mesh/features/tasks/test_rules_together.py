@@ -17,6 +17,7 @@ from mesh.replica.enforcement import Enforcement
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
 
@@ -130,7 +131,7 @@ class History:
         assert all(answer == answers[0] for answer in answers)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", tiered(range(3), quick=1))
 async def test_offers_can_be_claimed_and_gated_work_needs_approval(tmp_path, seed):
     async with mesh_of(tmp_path) as members:
         anna = members.anna

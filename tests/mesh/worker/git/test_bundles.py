@@ -15,6 +15,7 @@ pytestmark = pytest.mark.integration
 MESH = {"branch": "main", "via": "mesh"}
 
 
+@pytest.mark.full
 def test_commits_travel_as_a_short_chain_of_bundles(
     worker: Workers, origin: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -58,6 +59,7 @@ def test_the_landers_checkout_follows_only_if_it_is_clean(worker: Workers) -> No
     member.do(member.client.new("Later"), "test -e made; grep -q mine shared")
 
 
+@pytest.mark.full
 def test_landings_of_a_partitioned_predecessor_return_to_landing(
     worker: Workers, nodes: Nodes
 ) -> None:

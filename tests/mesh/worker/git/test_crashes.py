@@ -21,7 +21,7 @@ from mesh.worker.shell import Shell
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.worker.git.projects import Worker, clone, landed_titles, sh
 
-pytestmark = [pytest.mark.integration, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 
 
 @pytest.mark.parametrize(
