@@ -12,8 +12,8 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
 from queue import SimpleQueue
 from typing import Any, Final
 
@@ -182,11 +182,33 @@ class Execution:
                 except Exception as error:  # noqa: BLE001 - the command has to be ended first
                     self._handle(Aborted(self._explain(error)))
 
-            exit_code = self._run_command(command, checkout, environment, on_output)
+            with self._checkpointing(checkout):
+                exit_code = self._run_command(command, checkout, environment, on_output)
+                while (follow_up := self._follow_up(run, exit_code)) is not None:
+                    exit_code = self._run_command(follow_up, checkout, environment, on_output)
             last_line = streams["stdout"].flush()
             self._note_progress(last_line)
             log.write(last_line + streams["stderr"].flush())
         self._handle(Exited(run.finish(exit_code), by_signal=exit_code < 0))
+
+    def _follow_up(self, run: Run, exit_code: int) -> Command | None:
+        """Return the run's next command, unless the outcome of the attempt is already decided."""
+        if self._should_terminate() or (command := run.follow_up(exit_code)) is None:
+            return None
+        self._check_claim(finished=False)
+        self._handle(Output())
+        is_open = not self._should_terminate() and self._attempt.claim is ClaimState.HELD
+        return command if is_open else None
+
+    @contextmanager
+    def _checkpointing(self, checkout: Checkout) -> Iterator[None]:
+        checkpoints = threading.Thread(target=self._make_checkpoints, args=(checkout,), daemon=True)
+        checkpoints.start()
+        try:
+            yield
+        finally:
+            self._ended.set()
+            checkpoints.join()
 
     def _run_command(
         self,
@@ -196,7 +218,6 @@ class Execution:
         on_output: Callable[[Stream, str], None],
     ) -> int:
         session, watchdog = self.connection.session, self.toolkit.watchdog
-        checkpoints = threading.Thread(target=self._make_checkpoints, args=(checkout,), daemon=True)
         watchdog.guard(session)
         process = SupervisedProcess(
             command.argv,
@@ -209,17 +230,13 @@ class Execution:
         self.has_run = True
         try:
             watchdog.guard(session, process.leader)
-            checkpoints.start()
             while not process.wait() and not self._should_terminate():
                 on_output("stdout", "")
             if self.connection.stopping.wait(_SIGNAL_DELAY_S):
                 self._handle(Stop())
         finally:
             exit_code = process.terminate()
-            self._ended.set()
             watchdog.guard(session)
-            if checkpoints.is_alive():
-                checkpoints.join()
         return exit_code
 
     def _environment(self, command: Command, checkout: Checkout) -> dict[str, str]:

@@ -66,6 +66,9 @@ class PlainRun:
     def feed(self, stream: Stream, text: str) -> None:
         (self._stdout if stream == "stdout" else self._stderr).add(text)
 
+    def follow_up(self, exit_code: int) -> Command | None:  # noqa: ARG002
+        return None
+
     def finish(self, exit_code: int) -> Report:
         if exit_code == 0:
             return Report(Outcome.DONE, self._stdout.text())

@@ -7,6 +7,7 @@ where it runs and what happens to the files afterwards. For each claimed task th
     checkout = workspace.prepare(assignment)
     run = driver.start(assignment, checkout)
     run.feed(...) and checkout.checkpoint()     while the command runs
+    command = run.follow_up(exit_code)          if there is one, it runs in the same way
     report = run.finish(exit_code)              after its whole process tree has ended
     report = checkout.finish(report)            whatever the outcome
 
@@ -165,6 +166,13 @@ class Run(Protocol):
 
         Memory use must be bounded. While the command prints nothing, empty chunks arrive, so that
         an implementation can act on a timeout.
+        """
+
+    def follow_up(self, exit_code: int) -> Command | None:
+        """
+        Return a further command for this attempt, now that the last one has exited; or None.
+
+        It keeps the first one's environment. The worker skips it if the claim has ended.
         """
 
     def finish(self, exit_code: int) -> Report:

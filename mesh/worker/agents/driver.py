@@ -156,6 +156,9 @@ class AgentRun:
                 continue
             self._other_output.add(f"{line}\n")
 
+    def follow_up(self, exit_code: int) -> Command | None:  # noqa: ARG002
+        return None
+
     def finish(self, exit_code: int) -> Report:
         self._read("stdout", "\n")
         self._read("stderr", "\n")
