@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 #: How long to wait for a response; slightly longer than the node waits for its disk.
 RESPONSE_TIMEOUT_S: Final = 35.0
 _CONNECT_RETRY_S: Final = 0.05
+#: The longest single read. A signal that arrives just before a read does not interrupt it, and
+#: Python runs the handler only when the read returns.
+_READ_S_MAX: Final = 0.5
 _READ_BYTES: Final = 256 * 1024
 #: The longest timeout whose milliseconds fit in a C `int`.
 _POLL_S_MAX: Final = (2**31 - 1) / 1_000
@@ -184,7 +187,7 @@ def _call_jsonl(
         with suppress(BrokenPipeError, ConnectionResetError):
             # The blank line ends the request for a node that parses it as HTTP.
             connection.sendall(json.dumps(request).encode() + b"\n\n")
-        for line in _lines(connection):
+        for line in _lines(connection, wait_s):
             if line.startswith(b"HTTP/"):
                 return None
             document: dict[str, Any] = json.loads(line)
@@ -197,12 +200,24 @@ def _call_jsonl(
     raise ConnectionResetError
 
 
-def _lines(connection: socket) -> Iterator[bytes]:
+def _lines(connection: socket, wait_s: float) -> Iterator[bytes]:
     """Yield the received lines, dropping an incomplete last one."""
     parts: list[bytes] = []
-    while data := connection.recv(_READ_BYTES):
+    while data := _receive(connection, wait_s):
         first, *more = data.split(b"\n")
         parts.append(first)
         for part in more:
             yield b"".join(parts)
             parts = [part]
+
+
+def _receive(connection: socket, wait_s: float) -> bytes:
+    """Return the next bytes, or none at the end; raise TimeoutError after *wait_s* of silence."""
+    deadline_s = time.monotonic() + wait_s
+    connection.settimeout(min(wait_s, _READ_S_MAX))
+    while True:
+        try:
+            return connection.recv(_READ_BYTES)
+        except TimeoutError:
+            if time.monotonic() >= deadline_s:
+                raise

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import signal
 import socket
 import sys
 import threading
@@ -150,3 +151,26 @@ def test_a_node_with_a_full_connection_queue_is_busy_and_not_stopped(
         with pytest.raises(Unavailable, match="busy"):
             client.connect(path, 0.1)
         assert client.is_served(path)
+
+
+def test_signal_that_does_not_interrupt_the_read_is_handled(tmp_path: Path) -> None:
+    """A signal to another thread is like one that arrives just before the read begins."""
+    is_handled, was_handled = threading.Event(), []
+
+    def signal_then_respond() -> None:
+        with listener.accept()[0] as connection:
+            connection.recv(65_536)
+            # Time for the client to block. If it has not, the test shows nothing, but passes.
+            time.sleep(0.1)
+            signal.pthread_kill(threading.get_ident(), signal.SIGUSR1)
+            was_handled.append(is_handled.wait(30))
+            connection.sendall(line({"version": VERSION, "data": 1}))
+
+    before = signal.signal(signal.SIGUSR1, lambda *_: is_handled.set())
+    try:
+        with socket.create_server(str(tmp_path / "s"), family=socket.AF_UNIX) as listener:
+            threading.Thread(target=signal_then_respond, daemon=True).start()
+            assert client.call(tmp_path / "s", "watch", {}, timeout_s=1e9, warn=print) == 1
+    finally:
+        signal.signal(signal.SIGUSR1, before)
+    assert was_handled == [True]
