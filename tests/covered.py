@@ -1,5 +1,5 @@
 """
-Line coverage by package: `make coverage` prints it, and fails below the minimum.
+Coverage by package: `make coverage` prints it, and fails below the minimum for lines.
 
 Only the test process is measured, so processes that a test starts and kills do not change the
 result.
@@ -23,12 +23,14 @@ PERCENT_MIN: Final = 95.0
 
 @frozen
 class PackageCoverage:
-    """A package's number of executable lines, and the missed ones by file."""
+    """A package's numbers of executable lines and branches, and the missed lines by file."""
 
     package: str
     lines: int
     missed: dict[str, str]
     missed_count: int
+    branches: int
+    branches_taken: int
 
     @property
     def percent(self) -> float:
@@ -47,14 +49,16 @@ def packages() -> Iterator[str]:
 
 
 def measure(data: Coverage, package: str) -> PackageCoverage:
-    lines, count, missed = 0, 0, {}
+    lines, count, missed, exits = 0, 0, {}, []
     for path in sorted((ROOT / package).glob("*.py")):
         _, statements, _, absent, ranges = data.analysis2(str(path))
         lines += len(statements)
         count += len(absent)
+        exits += data.branch_stats(str(path)).values()
         if absent:
             missed[str(path.relative_to(ROOT))] = ranges
-    return PackageCoverage(package, lines, missed, count)
+    branches, taken = sum(total for total, _ in exits), sum(taken for _, taken in exits)
+    return PackageCoverage(package, lines, missed, count, branches, taken)
 
 
 def main() -> int:
@@ -65,12 +69,13 @@ def main() -> int:
         if result.package in CRITICAL:
             for path, ranges in result.missed.items():
                 print(f"{path}: {ranges}")
-    print(f"\n{'package':<18} {'lines':>6} {'missed':>6} {'run':>7}")
+    print(f"\n{'package':<18} {'lines':>6} {'missed':>6} {'run':>8} {'branches':>11}")
     for result in found:
         limit = f"  at least {PERCENT_MIN:g} %" if result.package in CRITICAL else ""
         print(
             f"{result.package:<18} {result.lines:>6} {result.missed_count:>6} "
-            f"{result.percent:>6.1f} %{limit}{'' if result.is_enough else '  TOO FEW'}"
+            f"{result.percent:>6.1f} % {f'{result.branches_taken}/{result.branches}':>11}"
+            f"{limit}{'' if result.is_enough else '  TOO FEW'}"
         )
     return not all(result.is_enough for result in found)
 
