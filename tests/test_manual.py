@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import ROOT, Machine
-from tests.released.test_mixed_versions import converge
+from tests.released.mixed import converge
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 

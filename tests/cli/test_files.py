@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
+from tests.released.mixed import converge
 from tests.released.release import ReleasedMachine
-from tests.released.test_mixed_versions import converge
 
 pytestmark = pytest.mark.integration
 MB = 1_000_000

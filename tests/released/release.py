@@ -1,9 +1,9 @@
 """
-The last release, run from git history with the dependencies of this environment.
+The releases, run from git history with the dependencies of this environment.
 
 `ReleasedMachine` can replace `Machine` in any test that needs an old node or an old command:
 
-    old, new = ReleasedMachine(tmp_path / "old"), Machine(tmp_path / "new")
+    old, new = ReleasedMachine(tmp_path / "old", "0.2.0"), Machine(tmp_path / "new")
 """
 
 import atexit
@@ -20,19 +20,23 @@ import pytest
 
 from tests.cli.machine import ROOT, Machine
 
-RELEASE = "0.1.0"
-COMMIT = "0b651ebdf0ca1adee91a886254fa67758f9a65d0"
+COMMITS = {
+    "0.1.0": "0b651ebdf0ca1adee91a886254fa67758f9a65d0",
+    "0.2.0": "c1676bdfcd9b0a4be2ccbb53f9d07de41bcd5684",
+}
+#: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
+RELEASE, *_, LATEST = COMMITS
 
 
 @functools.cache
-def release_source() -> Path:
+def release_source(release: str) -> Path:
     """Export the release once per process. Skips the test if git does not have the commit."""
-    git = ["git", "-C", str(ROOT)]
+    git, commit = ["git", "-C", str(ROOT)], COMMITS[release]
     try:
-        subprocess.run([*git, "cat-file", "-e", COMMIT], capture_output=True, check=True)
+        subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=True)
     except (FileNotFoundError, subprocess.CalledProcessError):
-        pytest.skip(f"needs git and a clone that contains commit {COMMIT[:7]}")
-    exported = subprocess.check_output([*git, "archive", "--format=zip", "-0", COMMIT, ":!tests"])
+        pytest.skip(f"needs git and a clone that contains commit {commit[:7]}")
+    exported = subprocess.check_output([*git, "archive", "--format=zip", "-0", commit, ":!tests"])
     folder = tempfile.TemporaryDirectory(prefix="mesh-release-")
     atexit.register(folder.cleanup)
     with zipfile.ZipFile(io.BytesIO(exported)) as archive:
@@ -40,28 +44,31 @@ def release_source() -> Path:
     return Path(folder.name)
 
 
-def release_environment() -> dict[str, str]:
+def release_environment(release: str = RELEASE) -> dict[str, str]:
     """Variables that make Python import the release instead of the checkout."""
     return {
-        "PYTHONPATH": str(release_source()),
+        "PYTHONPATH": str(release_source(release)),
         # Otherwise the working directory, usually the checkout, would come first.
         "PYTHONSAFEPATH": "1",
         "PYTHONDONTWRITEBYTECODE": "",
     }
 
 
-def release_python(*arguments: object) -> str:
+def release_python(*arguments: object, release: str = RELEASE) -> str:
     """Run Python with the release's packages and return its output."""
     command = [sys.executable, *map(str, arguments)]
-    return subprocess.check_output(command, env=os.environ | release_environment(), text=True)
+    return subprocess.check_output(
+        command, env=os.environ | release_environment(release), text=True
+    )
 
 
 class ReleasedMachine(Machine):
     """A machine whose commands, and any node that they start, run the release."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, release: str = RELEASE) -> None:
         super().__init__(home)
-        self._environment = release_environment()
+        self.release = release
+        self._environment = release_environment(release)
 
     def run(self, *arguments, **options):
         return super().run(*arguments, **self._environment | options)

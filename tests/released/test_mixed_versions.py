@@ -1,27 +1,29 @@
-"""Nodes and commands of the release work together with the current ones."""
+"""Nodes and commands of each release work together with the current ones."""
 
 import json
-import time
 
 import pytest
 
 from mesh.core.version import VERSION
 from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
 from tests.bench.finished_tasks import build as build_home
-from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX, Machine
-from tests.released.release import RELEASE, ReleasedMachine
+from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.released.mixed import converge, mixed_mesh
+from tests.released.release import COMMITS, LATEST, ReleasedMachine
 
 pytestmark = pytest.mark.integration
 
-VERSIONS = {ReleasedMachine: RELEASE, Machine: VERSION}
+
+@pytest.fixture(params=COMMITS)
+def release(request):
+    return request.param
 
 
 @pytest.fixture(params=[1, -1], ids=["old-founder", "new-founder"])
-def machines(request, tmp_path):
+def machines(request, tmp_path, release):
     """A running founder, and a machine of the other version that has no home yet."""
-    founder, other = [ReleasedMachine(tmp_path / "old"), Machine(tmp_path / "new")][
-        :: request.param
-    ]
+    old, new = ReleasedMachine(tmp_path / "old", release), Machine(tmp_path / "new")
+    founder, other = [old, new][:: request.param]
     try:
         founder.ok("init", "--name", "acme", "--node-name", "founder")
         founder.ok("up", *LOOPBACK_ONLY)
@@ -31,27 +33,18 @@ def machines(request, tmp_path):
         other.end()
 
 
-def converge(first, second):
-    """Wait until both nodes have the same entries, then require the same state."""
-    deadline = time.monotonic() + RUN_S_MAX
-    while True:
-        first.ok("sync", "--wait")
-        ours, theirs = first.ok("status"), second.ok("status")
-        if ours["frontier_hash"] == theirs["frontier_hash"]:
-            break
-        assert time.monotonic() < deadline
-    assert ours["state_hash"] == theirs["state_hash"]
-
-
-def test_old_and_new_node_share_a_backlog(machines):
+@pytest.mark.full
+def test_old_and_new_node_share_a_backlog(machines, release):
     founder, member = machines
     design = founder.ok("create", "Design")["id"]
     member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)
     for machine, peer in (machines, reversed(machines)):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
-        assert row["version"] == VERSIONS[type(peer)]
         is_old = type(peer) is ReleasedMachine
-        expected = ["files", "confirm claims", "progress"] if is_old else ["upgrade this one"]
+        assert row["version"] == (release if is_old else VERSION)
+        expected = []
+        if release == "0.1.0":
+            expected = ["files", "confirm claims", "progress"] if is_old else ["upgrade this one"]
         for words, problem in zip(expected, row["problems"], strict=True):
             assert words in problem
 
@@ -85,12 +78,12 @@ def test_old_and_new_node_share_a_backlog(machines):
 
 
 @pytest.mark.full
-def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
+def test_command_drives_a_node_of_the_other_version_with_a_warning(machines, release):
     node, client = machines
     client.home = node.home
     run = client.run("--json", "create", "Design")
     assert run.returncode == 0, run
-    assert RELEASE in run.stderr and VERSION in run.stderr
+    assert release in run.stderr and VERSION in run.stderr
     task = json.loads(run.stdout)["data"]["id"]
     # Without --json, so that the other version's results are also rendered.
     for command in ("ready --claim", "status", "agents", "list", f"show {task}", f"done {task}"):
@@ -103,7 +96,7 @@ def test_command_drives_a_node_of_the_other_version_with_a_warning(machines):
 
 @pytest.mark.full
 def test_new_stages_are_not_offered_by_an_old_node_and_its_bypass_stays_in_review(tmp_path):
-    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
+    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old", "0.1.0")
     try:
         new.ok("init", "--name", "acme")
         new.ok("up", *LOOPBACK_ONLY)
@@ -149,6 +142,7 @@ def test_confirmed_claims_and_gossiped_progress_converge_with_an_old_node(machin
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("release", ["0.1.0"])
 @pytest.mark.parametrize("machines", [-1], indirect=True, ids=["new-founder"])
 def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
     new, old = machines
@@ -163,8 +157,8 @@ def test_an_old_node_cannot_redirect_a_spawn_trigger(machines):
 
 
 @pytest.mark.full
-def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
-    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old")
+def test_an_old_node_stores_questions_usage_and_budgets(tmp_path, release):
+    new, old = Machine(tmp_path / "new"), ReleasedMachine(tmp_path / "old", release)
     try:
         new.ok("init", "--name", "acme")
         task = new.ok("create", "Login")["id"]
@@ -187,11 +181,31 @@ def test_an_old_node_stores_questions_usage_and_budgets(tmp_path):
         old.end()
 
 
+def test_files_and_reviews_reach_a_node_of_the_latest_release(tmp_path):
+    with mixed_mesh(tmp_path, LATEST) as (new, old):
+        new.ok("gate", "add", "read", "--human")
+        task = new.ok("create", "Design")["id"]
+        (tmp_path / "sketch.txt").write_text("Two columns")
+        new.ok("attach", task, str(tmp_path / "sketch.txt"))
+        new.ok("claim", task, "--session", "ada")
+        new.ok("done", task, "--session", "ada")
+        converge(new, old)
+        old.ok("artifacts", task, "--save", str(tmp_path / "saved"))
+        assert (tmp_path / "saved/sketch.txt").read_text() == "Two columns"
+        assert [row["title"] for row in old.ok("review")] == ["Design"]
+        new.ok("review", task, "--approve", "--session", "eve")
+        converge(new, old)
+        assert old.ok("show", task)["status"] == "completed"
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("order", [1, -1], ids=["old-founder", "new-founder"])
-def test_member_of_the_other_version_joins_a_mesh_with_many_finished_tasks(tmp_path, order):
-    founder, member = [ReleasedMachine(tmp_path / "old"), Machine(tmp_path / "new")][::order]
-    # The home has evicted tasks, so the release has to rebuild its state from the log.
+def test_member_of_the_other_version_joins_a_mesh_with_many_finished_tasks(
+    tmp_path, order, release
+):
+    old, new = ReleasedMachine(tmp_path / "old", release), Machine(tmp_path / "new")
+    founder, member = [old, new][::order]
+    # The home has evicted tasks, so 0.1.0 has to rebuild its state from the log.
     build_home(founder.home, BOOTSTRAP_ENTRIES_MIN // 2)
     try:
         founder.ok("up", *LOOPBACK_ONLY)
