@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 __all__ = ["FOLDER", "Snooze", "connect", "main", "offer", "open_node"]
 
-_SDK = {"Snooze": "work", "connect": "connection", "open_node": "embedded"}
+_SDK = {"Snooze": "sdk.work", "connect": "sdk.connection", "open_node": "embedded"}
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above
 _INSTALLED = os.path.join(_HERE, "_worknode_mesh")  # noqa: PTH118 - see above
@@ -59,7 +59,7 @@ def __getattr__(name: str) -> object:
     from importlib import import_module  # noqa: PLC0415 - see above
 
     _extend_mesh()
-    return getattr(import_module(f"mesh.api.sdk.{_SDK[name]}"), name)
+    return getattr(import_module(f"mesh.api.{_SDK[name]}"), name)
 
 
 def _extend_mesh() -> None:
