@@ -20,6 +20,7 @@ from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.worker.git.process import MECHANICAL, is_commit_id
 from mesh.worker.git.remote import VIA_MESH
 from mesh.worker.git.repository import Repository
+from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:
@@ -74,7 +75,15 @@ class BundleRemote:
             next(filter(None, map(self.repository.resolve, names)), None) or self.repository.head()
         )
 
-    def push(self, client: Client, commit: str, *, onto: str) -> bool:
+    def push(
+        self,
+        client: Client,
+        commit: str,
+        *,
+        onto: str,
+        worktree: Worktree | None = None,  # noqa: ARG002 - the interface
+        task: str | None = None,  # noqa: ARG002
+    ) -> bool:
         role = self.role(client)
         segments = role["segments"]
         if not role["is_mine"]:
@@ -178,7 +187,10 @@ class BundleRemote:
             with suppress(MeshError):
                 client.call("file_delete", {"file": replaced})
 
-    def clean_up(self, task: str, tip: str) -> None:
+    def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
+        self.publish(client, task, branch, commit)
+
+    def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:
         """
         Do nothing: the git bundle with a merged task's commits is kept until it expires.
 

@@ -12,7 +12,8 @@ from attrs import define, evolve, field
 
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.git import evidence, local_files
+from mesh.worker.git import evidence, local_files, publishing
+from mesh.worker.git.checkpoints import Checkpoints
 from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
@@ -21,8 +22,6 @@ from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
 #: `WORKED/TASK` is the commit that this clone last recorded on a task.
 WORKED: Final = "refs/mesh/worked"
-#: `UNPUBLISHED/VIA/BRANCH` is a commit that still has to be published.
-UNPUBLISHED: Final = "refs/mesh/unpublished"
 _NOTES_CHARACTERS_MAX: Final = 3_000
 
 
@@ -48,8 +47,7 @@ class GitCheckout:
     resources: ExitStack = field(factory=ExitStack)
     _mutex: threading.Lock = field(factory=threading.Lock)
     _is_finished: bool = False
-    #: The branch's tip and the tree at the last checkpoint.
-    _saved: tuple[str | None, str] | None = None
+    _checkpoints: Checkpoints = field(factory=Checkpoints)
     _reported: str = ""
 
     @property
@@ -72,16 +70,11 @@ class GitCheckout:
             if self.remote is None or self._is_finished:
                 return
             try:
-                commit = self.branch.snapshot()
-                state = (
-                    self.branch.tip(),
-                    self.branch.repository.git("rev-parse", f"{commit}^{{tree}}"),
-                )
-                if state == self._saved or commit == self.base:
-                    return
-                self.remote.publish(self.assignment.client, self._task, self.branch.name, commit)
-                self.assignment.client.call("change_record", self._record(commit, ""))
-                self._saved = state
+                client, remote = self.assignment.client, self.remote
+                if commit := self._checkpoints.publish(
+                    remote, client, self._task, self.branch, self.base
+                ):
+                    client.call("change_record", self._record(commit, ""))
             except MeshError as error:
                 self._report("no checkpoint", error)
 
@@ -135,12 +128,9 @@ class GitCheckout:
 
     def _publish(self, remote: Remote, commit: str) -> None:
         """Send the task's *commit* to *remote*; if that fails, mark it to be sent later."""
-        repository = self.branch.repository
-        pending = f"{UNPUBLISHED}/{remote.via}/{self.branch.name}"
         try:
-            remote.publish(self.assignment.client, self._task, self.branch.name, commit)
+            publishing.publish(remote, self.assignment.client, self._task, self.branch.name, commit)
         except MeshError as error:
-            repository.set_reference(pending, commit)
             self._report("not published yet", error)
 
     def _record(self, commit: str, notes: str) -> dict[str, Any]:

@@ -6,11 +6,12 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from attrs import define, field
+from attrs import Factory, define, field
 
 from mesh.core.errors import MeshError
-from mesh.worker.git.checkout import UNPUBLISHED, WORKED
+from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.lander import Lander
+from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.task_branch import ID_CHARACTERS
@@ -28,6 +29,9 @@ class LandingJob:
     _queue: list[str] = field(factory=list)
     _stall_deadline_s: float = 0.0
     _swept: str | None = None
+    _publisher: Publisher = field(
+        init=False, default=Factory(lambda self: Publisher(self.lander.remote), takes_self=True)
+    )
 
     @property
     def repository(self) -> Repository:
@@ -36,7 +40,7 @@ class LandingJob:
     def step(self, client: Client) -> bool:
         """Do what can be done now; return whether a delivery is still expected to land."""
         lander = self.lander
-        self._publish_pending(client, lander.remote)
+        self._publisher.step(client)
         is_lander = lander.remote.via != VIA_MESH
         queue = lander.land_all(client) if is_lander else lander.queue(client)
         now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
@@ -44,17 +48,6 @@ class LandingJob:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
         self._delete_landed_branches(client, lander.remote)
         return bool(set(waiting) - set(lander.obstacles)) and now_s < self._stall_deadline_s
-
-    def _publish_pending(self, client: Client, remote: Remote) -> None:
-        """Send to *remote* the task commits that could not be sent earlier, as when offline."""
-        folder = f"{UNPUBLISHED}/{remote.via}/"
-        for reference, commit in self.repository.references(folder).items():
-            branch = reference.removeprefix(folder)
-            task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            with suppress(MeshError), self.repository.lock(task, wait=False):
-                if not self.repository.contains(remote.fetch(client), commit):
-                    remote.publish(client, task, branch, commit)
-                self.repository.git("update-ref", "-d", reference, commit)
 
     def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
         """Delete the local branches of tasks that this clone worked on, once they are merged."""

@@ -4,11 +4,46 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from mesh.core.errors import Denied, Unavailable
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
 #: The value of `--via` that selects bundles in the mesh's files. Any other names a git remote.
 VIA_MESH: Final = "mesh"
 DEFAULT_REMOTE: Final = "origin"
+
+
+class Offline(Unavailable):
+    """The git server cannot be reached. This may pass by itself."""
+
+    code = "offline"
+
+
+class CredentialsRefused(Unavailable):
+    """The git server refuses this machine's login. Work goes on as if it were offline."""
+
+    code = "credentials_refused"
+    retryable = False
+
+
+class TargetVanished(Unavailable):
+    """The target was deleted or renamed on the git server. Work goes on from its last tip."""
+
+    code = "target_vanished"
+    retryable = False
+
+
+class TargetRefused(Denied):
+    """The server or the pre-push hook refuses only the target, or a push without the change too."""
+
+    code = "target_refused"
+
+
+class ChangeRefused(Denied):
+    """The server or the pre-push hook refuses a task's commits for what they contain."""
+
+    code = "change_refused"
 
 
 class Remote(Protocol):
@@ -17,8 +52,11 @@ class Remote(Protocol):
 
     It covers the tasks' commits and the target branch into which they are merged. Methods that
     communicate raise `Unavailable` if that is impossible now, and `Denied` if the other side
-    refuses.
+    refuses. An error that is not `retryable` needs a person, except for `ChangeRefused`.
     """
+
+    @property
+    def repository(self) -> Repository: ...
 
     @property
     def branch(self) -> str:
@@ -46,19 +84,31 @@ class Remote(Protocol):
         """
 
     def publish(self, client: Client, task: str, branch: str, commit: str) -> None:
+        """Upload *commit*, the head of a task's *branch*, for other machines to fetch."""
+
+    def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
+        """Upload *commit*, a snapshot of unfinished work on *branch*, without starting CI."""
+
+    def push(
+        self,
+        client: Client,
+        commit: str,
+        *,
+        onto: str,
+        worktree: Worktree | None = None,
+        task: str | None = None,
+    ) -> bool:
         """
-        Upload a task's *commit* to the git server or the mesh, for other machines to fetch.
+        Advance the target branch from *onto* to its descendant *commit*; False if it moved.
 
-        It is either the head of the task's git *branch*, or a snapshot of uncommitted work on it.
+        The pre-push hook runs in *worktree*, which has *commit* checked out and is set up, or else
+        in a temporary one. A refusal can be blamed on the change only if *task* is given.
         """
 
-    def push(self, client: Client, commit: str, *, onto: str) -> bool:
-        """Advance the target branch from *onto* to its descendant *commit*; False if it moved."""
-
-    def clean_up(self, task: str, tip: str) -> None:
+    def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:
         """
-        Delete the branches that were pushed to the git server for a merged *task*, if possible.
+        Delete the branches that were pushed to the git server for a landed *task*, if possible.
 
-        *tip* is the target branch's head. A branch that it does not contain is kept, unless that
-        only has a snapshot of uncommitted work.
+        A branch is kept if neither *tip*, the target's head, nor the commit *delivered* contains
+        it, unless it only has a checkpoint.
         """

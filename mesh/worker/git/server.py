@@ -8,10 +8,12 @@ from typing import Final
 
 from attrs import define
 
-from mesh.core.errors import Denied, Precondition, Unavailable
+from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git.process import NETWORK_S_MAX, Result
+from mesh.worker.git.remote import Offline, TargetRefused
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import prefix_of
+from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
 #: After a failure the server is left alone for this long, or for a multiple of the time it cost.
@@ -69,14 +71,22 @@ class ServerRemote:
             # Another attempt has published different commits. Both are kept.
             result = self._push(f"{commit}:refs/heads/{branch}.saved-{commit[:12]}")
         if result.code and "rejected]" in result.output:
-            raise Denied(
+            raise TargetRefused(
                 f"the git remote {self.via} refused the branch {branch}: {_refusal(result)}",
                 hint="configure the remote to allow pushes to branches named mesh/*",
             )
         if result.code:
             raise self._unreachable(result.reason)
 
-    def push(self, client: Client, commit: str, *, onto: str) -> bool:
+    def push(
+        self,
+        client: Client,
+        commit: str,
+        *,
+        onto: str,
+        worktree: Worktree | None = None,  # noqa: ARG002 - the interface
+        task: str | None = None,  # noqa: ARG002
+    ) -> bool:
         result = self._push(f"{commit}:refs/heads/{self.branch}")
         if result.code == 0:
             self.repository.git.run("update-ref", self._tracking(self.branch), commit)
@@ -88,16 +98,21 @@ class ServerRemote:
             return False
         if "[remote rejected]" not in result.output:
             raise self._unreachable(result.reason)
-        raise Denied(
+        raise TargetRefused(
             f"the git remote {self.via} refused the push to {self.branch}: {_refusal(result)}",
             hint="if the branch is protected, land on an integration branch and open a pull "
             f"request from it: `mesh land integration --instead-of {self.branch}` for the waiting "
             "tasks, and `--land integration` for workers",
         )
 
-    def clean_up(self, task: str, tip: str) -> None:
+    def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
+        self.publish(client, task, branch, commit)
+
+    def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:
         pattern = f"{self._tracking(prefix_of(task))}*"
         merged = self.repository.references(pattern, merged_into=tip)
+        if self.repository.has(delivered):
+            merged |= self.repository.references(pattern, merged_into=delivered)
         names = [*merged, *self.repository.references(f"{pattern}{_CHECKPOINT}")]
         branches = {name.removeprefix(self._tracking("")) for name in names} - {self.branch}
         if branches:
@@ -115,7 +130,7 @@ class ServerRemote:
         with self.repository.lock("remote"):
             began_s = time.monotonic()
             if began_s < self._retry_at_s:
-                raise Unavailable(self._failure, hint="the work is kept and sent later")
+                raise Offline(self._failure, hint="the work is kept and sent later")
             try:
                 result = self.repository.git.run(*arguments, timeout_s=NETWORK_S_MAX)
             except Unavailable as error:
@@ -127,7 +142,7 @@ class ServerRemote:
     def _unreachable(self, reason: str, pause_s: float = 0.0) -> Unavailable:
         self._retry_at_s = time.monotonic() + max(RETRY_S, pause_s)
         self._failure = f"cannot exchange commits with {self.via}: {reason}"
-        return Unavailable(self._failure, hint="the work is kept and sent later")
+        return Offline(self._failure, hint="the work is kept and sent later")
 
 
 def _refusal(result: Result) -> str:
