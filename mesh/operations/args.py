@@ -74,6 +74,7 @@ class BacklogArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repairs: bool
     repository: str | None
 
 
@@ -543,10 +544,24 @@ class LandingQueueArgs(TypedDict):
     under: str | None
 
 
+class LandingReceiptArgs(TypedDict):
+    node: str
+    delivered: str
+    commit: str
+    tree: str | None
+    command: str | None
+    outcome: Literal["passed", "failed", "unchecked"]
+    found: bool
+    flaky: bool
+    check_files: tuple[str, ...]
+
+
 class LandingRejectArgs(TypedDict):
     node: str
     commit: str | None
     reason: str
+    cause: Literal["check", "conflict", "stale", "review", "refused"]
+    files: tuple[str, ...]
 
 
 class LandingReleaseArgs(TypedDict):
@@ -556,6 +571,33 @@ class LandingReleaseArgs(TypedDict):
 class LandingReopenArgs(TypedDict):
     node: str
     commit: str
+
+
+class LandingTargetArgs(TypedDict):
+    repository: str
+    branch: str
+
+
+class LandingTargetRecordArgs(TypedDict):
+    repository: str
+    branch: str
+    commit: str
+    tree: str | None
+    command: str | None
+    passed: bool
+    output: str | None
+    repair: bool
+    under: str | None
+    node: str | None
+    landed: str | None
+
+
+class LandingWaitArgs(TypedDict):
+    node: str
+    code: str | None
+    message: str
+    hint: str
+    needs_person: bool
 
 
 class LeaveArgs(TypedDict):
@@ -718,6 +760,7 @@ class ReadyArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repairs: bool
     repository: str | None
     limit: int
     offline: str | None
@@ -1110,6 +1153,7 @@ class WorkerClaimArgs(TypedDict):
     skills: str | None
     checks: bool
     respect_assignees: bool
+    repairs: bool
     repository: str | None
     limit: int
     offline: str | None

@@ -60,6 +60,8 @@ class WaitReason(Enum):
     BUDGET = auto()
     #: It belongs to a later phase of a plan that advances by itself.
     PHASE = auto()
+    #: It conflicted on the same file as another task, which lands first.
+    TURN = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.
@@ -72,6 +74,7 @@ _ADVISORY: Final = frozenset(
         WaitReason.ASSIGNED,
         WaitReason.ROLE,
         WaitReason.OWN_DELIVERY,
+        WaitReason.TURN,
     }
 )
 

@@ -7,15 +7,16 @@ from typing import Final
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict
-from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.core.writes import AddToSet, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     current_delivery,
-    is_lease_expired,
+    holder_name,
     work_view,
 )
 from mesh.features.landing import role
+from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
     Landing,
@@ -26,8 +27,11 @@ from mesh.features.landing.records import (
     require_commit,
     target_of,
 )
+from mesh.features.landing.repair import is_repair
+from mesh.features.landing.waits import Wait, lander_claim, wait_of
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import require_claim_not_lost
+from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (
     accept_delivery,
     claim_delivery,
@@ -38,11 +42,12 @@ from mesh.operations.args import (
     LandingAcceptArgs,
     LandingClaimArgs,
     LandingQueueArgs,
+    LandingReceiptArgs,
     LandingRejectArgs,
     LandingReleaseArgs,
 )
 from mesh.operations.context import Context
-from mesh.worknode.delivery import LAND, Delivery
+from mesh.worknode.delivery import DELIVERED, LAND, Delivery
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
@@ -55,10 +60,15 @@ QUEUE_MAX: Final = 1_000
 
 class QueuedDelivery(WorknodeRef):
     """
-    A task's submitted commit (delivery) that waits to be merged.
+    A delivery that waits to land.
 
-    `key` identifies the task's merge in the target branch's history, and is the same if two workers
-    did the task concurrently. `is_held` means that another process has claimed it for merging.
+    Attributes:
+        key: Identifies its landing in the target's history. It is the same if two workers did the
+            task concurrently.
+        lander: Who has claimed it; `is_held` means that this is not the caller.
+        after: The prerequisites that must land first.
+        is_repair: It is meant to make a failing target pass.
+        receipts: The commits for which landers have written a receipt.
     """
 
     key: str
@@ -66,12 +76,17 @@ class QueuedDelivery(WorknodeRef):
     by: str
     needs_check: bool
     is_held: bool
+    lander: str | None
+    after: list[str]
+    is_repair: bool
+    receipts: list[str]
+    wait: Wait | None
 
 
 async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery]:
     replica, backlog = context.node.replica, context.node.tasks
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    queued: list[tuple[int, int, WorknodeId, Target, Delivery]] = []
+    queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
     for task_id in filter(context.can_see, backlog.parked(Stage.LANDING)):
         target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
         if target is None or delivery is None or under not in lineage(replica.store, task_id):
@@ -81,24 +96,35 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
         ):
-            queued.append((backlog.priority(task_id), delivery.hlc, task_id, target, delivery))
-    queued.sort(key=lambda entry: entry[:3])
-    return [_queued(context, *entry[2:]) for entry in queued[:QUEUE_MAX]]
+            # In the order of their claims, a later urgent task spoils no prediction.
+            claim = lander_claim(context, task_id)
+            rank = (0, claim.hlc) if claim else (1, backlog.priority(task_id), delivery.hlc)
+            queued.append((rank, task_id, target, delivery))
+    queued.sort(key=lambda entry: entry[:2])
+    return [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
 
 
 def _queued(
     context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
 ) -> QueuedDelivery:
     replica = context.node.replica
-    holder = replica.store.task_state(task_id).holder
-    is_foreign = holder is not None and not Caller.of(context).has_made(replica, holder)
+    claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),
         "key": id_text(task_id) + (f"/{target['round']}" if target["round"] else ""),
         "commit": commit_in(delivery.document.get("commit")),
         "by": str(delivery.document.get("by")),
         "needs_check": target["checked"],
-        "is_held": is_foreign and not is_lease_expired(context, task_id),
+        "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
+        "lander": None if claim is None else holder_name(context, claim),
+        "after": [
+            id_text(other)
+            for other in sorted(context.node.tasks.needs(task_id))
+            if context.node.tasks.stage(other, context.node.now().wall_ms) is Stage.LANDING
+        ],
+        "is_repair": is_repair(replica, task_id, target["branch"]),
+        "receipts": [receipt["commit"] for receipt in receipts_of(replica, task_id)],
+        "wait": wait_of(context, task_id),
     }
 
 
@@ -112,6 +138,17 @@ async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
     _require_landing(context, task_id, args["commit"])
     await claim_delivery(context, task_id)
     require_claim_not_lost(context, task_id)
+    return work_view(context, task_id)
+
+
+async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
+    """Check as `claim` does that the delivery may still land, and record the receipt."""
+    task_id = resolve(context.node.replica, args["node"])
+    require_commit(args["commit"])
+    _require_landing(context, task_id, args["delivered"])
+    await claim_delivery(context, task_id)
+    require_claim_not_lost(context, task_id)
+    await context.submit([receipt_write(context, task_id, args)])
     return work_view(context, task_id)
 
 
@@ -151,7 +188,17 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
 async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
     _require_landing(context, task_id, args["commit"])
-    await reject_delivery(context, task_id, f"Not landed: {args['reason']}")
+    cause, reason = args["cause"], f"Not landed: {args['reason']}"
+    delivery = await claim_delivery(context, task_id)
+    write = return_write(
+        context, task_id, delivery.attempt, cause=cause, reason=reason, files=list(args["files"])
+    )
+    if is_free(context.node.replica, task_id, cause):
+        # Without a delivery the task is pending again, also on released nodes.
+        withdrawal = SetRegister(task_id, NS_PLAIN, DELIVERED, None)
+        await context.submit([write, withdrawal, ReleaseTask(task_id)])
+    else:
+        await reject_delivery(context, task_id, reason, write)
     return work_view(context, task_id)
 
 

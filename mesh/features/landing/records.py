@@ -75,6 +75,10 @@ def text_in(value: Json) -> str | None:
     return value if isinstance(value, str) else None
 
 
+def texts_in(value: Json) -> list[str]:
+    return [item for item in value if isinstance(item, str)] if isinstance(value, list) else []
+
+
 def mapping_at(replica: Readable, node: WorknodeId, name: str) -> Mapping[str, Json]:
     """Return the item's field *name* if its value is a mapping, otherwise an empty mapping."""
     value = to_json(read_fields(replica, node).register(NS_PLAIN, name))

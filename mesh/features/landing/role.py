@@ -202,6 +202,11 @@ def term_and_merge_write(context: Context, repository: str, branch: str) -> tupl
     return role.term, role.chain_write(role.term, role.require()["segments"])
 
 
+def has_lander(context: Context, repository: str, branch: str) -> bool:
+    """Return whether any node has ever taken the role."""
+    return _Role(context, repository, branch).epoch > 0
+
+
 async def show(context: Context, args: LanderShowArgs) -> RoleView:
     return _Role(context, args["repository"], args["branch"]).view()
 

@@ -16,12 +16,13 @@ from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from mesh.features.agents.assignment import assignees, ownership_filter
-from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.policy.gates import is_own_delivery
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.delegation import grant_lasts
+from mesh.features.tasks.returns import turn_obstacle
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
@@ -43,6 +44,7 @@ class TaskFilter:
         respect_assignees: Whether to skip tasks assigned to others, unless their subtree has its
             own setting for this.
         repository: The first commit of the caller's git repository, if it is in one.
+        repairs: Whether an agent also takes the repair tasks that landers create.
         accept: A further condition on the task's id.
     """
 
@@ -51,6 +53,7 @@ class TaskFilter:
     checks: bool = False
     respect_assignees: bool = False
     repository: str | None = None
+    repairs: bool = False
     accept: Callable[[WorknodeId], bool] | None = None
 
     @classmethod
@@ -63,11 +66,14 @@ class TaskFilter:
             checks=args.get("checks") is True,
             respect_assignees=args.get("respect_assignees") is True,
             repository=repository if isinstance(repository, str) else None,
+            repairs=args.get("repairs") is True,
         )
 
 
 #: The register by which `mesh link` ties a subtree to a repository.
 REPOSITORY: Final = "_repository"
+#: The register that marks a repair task which a lander created.
+REPAIR: Final = "_repair"
 ALL_TASKS: Final = TaskFilter()
 _TaskPredicate = Callable[[WorknodeId], bool]
 
@@ -160,8 +166,20 @@ class Eligibility:
             or self._repository(task_id)
             or self._assignment(task_id)
             or self._phase(task_id)
+            or self._repair(task_id)
+            or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
         )
+
+    def _repair(self, task_id: WorknodeId) -> Obstacle | None:
+        # A plain command does one kind of work, and would take the repair for more of the same.
+        if (
+            self.task_filter.repairs
+            or not read_fields(self.context.node.replica, task_id).register(NS_PLAIN, REPAIR)
+            or not is_agent(self.context)
+        ):
+            return None
+        return Obstacle(WaitReason.ROLE, "is a repair, for people and `mesh work --agent --land`")
 
     def _phase(self, task_id: WorknodeId) -> Obstacle | None:
         replica = self.context.node.replica

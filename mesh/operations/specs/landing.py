@@ -49,10 +49,16 @@ _FILE: Final = _text(
         "branch's new commits when there is no git server."
     ),
 )
+_TREE: Final = _text("tree", "The tree of the commit.")
+_COMMAND: Final = Argument("command", bytes_max=4_000, help="The check, with secrets masked.")
 _NO_TASK: Final = (3, "no such task")
 _NOT_LANDING: Final = (4, "it is not waiting to be merged, or another process is merging it")
 _NOT_LANDER: Final = (4, "another node is in charge of merging into the branch")
 _DENIED: Final = (6, "permission denied")
+
+
+def _flag(name: str, help_: str) -> Argument:
+    return Argument(name, "flag", default=False, help=help_)
 
 
 def _read(name: str, handler: str, help_: str, answer: str, *arguments: Argument) -> Operation:
@@ -158,9 +164,10 @@ _STEPS: Final = (
     _read(
         "landing_queue",
         "queue:list_",
-        "List the approved tasks that wait to be merged into a branch, by priority and then by "
-        "age.",
-        "a list of `id, short, title, key, commit, by, needs_check, is_held`",
+        "List the deliveries that wait to land on a branch: those that landers have claimed, and "
+        "then by priority and age.",
+        "a list of `id, short, title, key, commit, by, needs_check, is_held, lander, after, "
+        "is_repair, receipts, wait`",
         _BRANCH,
         _REPOSITORY,
         _VIA,
@@ -184,6 +191,63 @@ _STEPS: Final = (
         _TASK,
         _DELIVERED,
         _PROCESS,
+    ),
+    _write(
+        "landing_receipt",
+        "queue:receipt",
+        "Record what was checked of a claimed delivery, right before it is pushed.",
+        _NOT_LANDING,
+        _TASK,
+        _text("delivered", "The delivered commit.", required=True),
+        _text("commit", "The commit that is to be pushed to the target.", required=True),
+        _TREE,
+        _COMMAND,
+        Argument(
+            "outcome",
+            required=True,
+            choices=("passed", "failed", "unchecked"),
+            help="The outcome of the check.",
+        ),
+        _flag("found", "The commit is on the target already."),
+        _flag("flaky", "The check failed once before it passed."),
+        Argument("check_files", "texts", default=(), help="Changed files that define the check."),
+        _PROCESS,
+    ),
+    _write(
+        "landing_wait",
+        "waits:record",
+        "Record why a delivery cannot advance.",
+        (4, "the task is neither claimed nor delivered"),
+        _TASK,
+        _text("code", "The kind of obstacle; none if the delivery advances again."),
+        Argument("message", default="", bytes_max=8_000, help="The obstacle, for people."),
+        Argument("hint", default="", bytes_max=4_000, help="The next step."),
+        _flag("needs_person", "Only a person can remove the obstacle."),
+        answer="`code, message, hint, needs_person, since, by`",
+    ),
+    _read(
+        "landing_target",
+        "target_state:show",
+        "Show whether a target fails its check, and which landers have paused.",
+        "`repository, branch, failing, passed_at, repair, paused`",
+        *_ROLE,
+    ),
+    _write(
+        "landing_target_record",
+        "target_state:record",
+        "Record the outcome of the check on a target alone.",
+        _NO_TASK,
+        *_ROLE,
+        _text("commit", "The target's tip.", required=True),
+        _TREE,
+        _COMMAND,
+        _flag("passed", "The check passed."),
+        Argument("output", bytes_max=12_000, help="The end of the output of a failed check."),
+        _flag("repair", "Create a repair task if the target fails."),
+        _text("under", "Where to create it. Default: beside `node`."),
+        _text("node", "A task that waits for the target."),
+        _text("landed", "The task that landed as the tip."),
+        answer="`blame, passes_on`",
     ),
     _write(
         "landing_release",
@@ -215,10 +279,7 @@ _STEPS: Final = (
     _write(
         "landing_reject",
         "queue:reject",
-        (
-            "Return a task whose work could not be merged for another attempt; this "
-            "one counts as failed."
-        ),
+        "Return a delivery that cannot land to an agent.",
         _NOT_LANDING,
         _TASK,
         _DELIVERED,
@@ -230,6 +291,13 @@ _STEPS: Final = (
                 "Why the work could not be merged; the agent that retries the task receives this."
             ),
         ),
+        Argument(
+            "cause",
+            default="check",
+            choices=("check", "conflict", "stale", "review", "refused"),
+            help="Why it returns. Only `check` and `refused` use an attempt.",
+        ),
+        Argument("files", "texts", default=(), help="The files that conflict."),
     ),
     _write(
         "landing_reopen",

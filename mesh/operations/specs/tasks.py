@@ -64,6 +64,13 @@ _REPOSITORY: Final = Argument(
 _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
 )
+_REPAIRS: Final = Argument(
+    "repairs",
+    "flag",
+    default=False,
+    is_cli_argument=False,
+    help="Offer an agent the repair tasks of failing targets too.",
+)
 _LIMIT: Final = Argument(
     "limit",
     "int",
@@ -95,6 +102,7 @@ _READY: Final = Operation(
         _SKILLS,
         _CHECKS,
         _RESPECT,
+        _REPAIRS,
         _REPOSITORY,
         _LIMIT,
         _OFFLINE,
@@ -288,7 +296,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPOSITORY),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "

@@ -1,0 +1,161 @@
+"""
+Receipts: what a lander checked before it pushed.
+
+A lander appends one to the task before each push. Only the receipt of the commit that landed
+counts, and only if its author had claimed the task to land it. "Checked" is derived from nothing
+else.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_APPROVAL, NS_PLAIN, NS_WORK
+from crdt.hlc import milliseconds
+from mesh.core.writes import Append, Write
+from mesh.features.landing.records import commit_in, landing_of, text_in, texts_in
+from mesh.features.memory.handlers import caller_name
+from mesh.operations.args import LandingReceiptArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import ATTESTED, DELIVERED, OVERRIDE, REVIEWED
+from mesh.worknode.reading import log, read_fields
+from mesh.worknode.text import from_json, iso, to_json
+
+_LOG: Final = "_receipts"
+#: Flagged files in one receipt, so that it fits in a field.
+FILES_MAX: Final = 20
+
+
+class Approval(TypedDict):
+    """A verdict that let a delivery land: `attested`, `reviewed` or `override`."""
+
+    kind: str
+    by: str
+
+
+class Receipt(TypedDict):
+    """
+    A lander's signed statement on one commit of the target.
+
+    Attributes:
+        delivered: The task's commit.
+        tree: The tree of `commit`, on which `command` ran.
+        outcome: `passed`, `failed` or, without a command, `unchecked`.
+        found: The work was on the target already, so the check ran after the push.
+        flaky: The check failed once on this tree before it passed.
+        check_files: The files that define the check and that the task changed.
+    """
+
+    commit: str
+    delivered: str | None
+    tree: str | None
+    command: str | None
+    outcome: str
+    found: bool
+    flaky: bool
+    check_files: list[str]
+    approvals: list[Approval]
+    by: str
+    node_id: str
+    at: str
+
+
+class LandingStatus(StrEnum):
+    """What is known of how a task's work reached the target."""
+
+    CHECKED = "checked"
+    UNCHECKED = "unchecked"
+    NO_CHANGES = "no_changes"
+    #: It was pushed by something other than a lander; the receipt has the later check's outcome.
+    FOUND = "found"
+    #: A release that wrote no receipts landed it.
+    NO_RECEIPT = "no_receipt"
+
+
+def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArgs) -> Write:
+    fields = read_fields(context.node.replica, task_id)
+    delivery = to_json(fields.register(NS_PLAIN, DELIVERED))
+    verdicts = {k: to_json(fields.register(NS_APPROVAL, k)) for k in (ATTESTED, REVIEWED, OVERRIDE)}
+    receipt = {
+        "commit": args["commit"],
+        "delivered": delivery["commit"],
+        "attempt": delivery["attempt"],
+        "tree": args["tree"],
+        "command": args["command"],
+        "outcome": args["outcome"],
+        "found": args["found"],
+        "flaky": args["flaky"],
+        "check_files": [name[-200:] for name in args["check_files"][:FILES_MAX]],
+        "approvals": {
+            kind: verdict.get("by")
+            for kind, verdict in verdicts.items()
+            if isinstance(verdict, dict) and verdict.get("delivered") == delivery
+        },
+        "by": caller_name(context),
+    }
+    return Append(task_id, NS_WORK, _LOG, from_json({k: v for k, v in receipt.items() if v}))
+
+
+def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
+    """Return the receipts that landers wrote on a task, oldest first, also of failed pushes."""
+    claims = replica.store.task_state(task_id).claims
+    receipts: list[Receipt] = []
+    for hlc, author, value in log(replica, task_id, NS_WORK, _LOG):
+        stored = to_json(value)
+        if not isinstance(stored, dict) or type(delivered := stored.get("attempt")) is not int:
+            continue
+        was_lander = any(
+            key == author and attempt > delivered and claim.hlc <= hlc
+            for (key, attempt), claim in claims.items()
+        )
+        if not was_lander or (commit := commit_in(stored.get("commit"))) is None:
+            continue
+        approvals = stored.get("approvals")
+        receipts.append(
+            {
+                "commit": commit,
+                "delivered": commit_in(stored.get("delivered")),
+                "tree": commit_in(stored.get("tree")),
+                "command": text_in(stored.get("command")),
+                "outcome": text_in(stored.get("outcome")) or "unchecked",
+                "found": stored.get("found") is True,
+                "flaky": stored.get("flaky") is True,
+                "check_files": texts_in(stored.get("check_files")),
+                "approvals": [
+                    {"kind": kind, "by": str(by)}
+                    for kind, by in (approvals.items() if isinstance(approvals, dict) else ())
+                ],
+                "by": text_in(stored.get("by")) or "its lander",
+                "node_id": author.hex(),
+                "at": iso(milliseconds(hlc)),
+            }
+        )
+    return receipts
+
+
+def receipt_of(replica: Replica, task_id: WorknodeId) -> Receipt | None:
+    """Return the receipt of the commit with which a task landed."""
+    landing = landing_of(replica, task_id)
+    if landing is None:
+        return None
+    matching = (r for r in receipts_of(replica, task_id) if r["commit"] == landing["commit"])
+    # During a partition, one lander may find what another has checked and pushed.
+    return min(matching, key=lambda receipt: receipt["found"], default=None)
+
+
+def landing_status(replica: Replica, task_id: WorknodeId) -> LandingStatus | None:
+    """Return how a task landed; None if it has not."""
+    landing = landing_of(replica, task_id)
+    if landing is None:
+        return None
+    if landing["merged"] is None:
+        return LandingStatus.NO_CHANGES
+    receipt = receipt_of(replica, task_id)
+    if receipt is None:
+        return LandingStatus.NO_RECEIPT
+    if receipt["found"]:
+        return LandingStatus.FOUND
+    return LandingStatus.CHECKED if receipt["outcome"] == "passed" else LandingStatus.UNCHECKED

@@ -1,0 +1,199 @@
+"""
+Whether a target passes its check, according to the landers that have run it.
+
+Each node keeps its latest finding on a target in a register of its own. A failure that another
+machine's pass of the same tree and command contradicts is that machine's fault. Otherwise the
+target fails, until a later finding says that it passes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final, TypedDict
+
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Denied, NotFound
+from mesh.core.writes import SetRegister, Write
+from mesh.features.landing import repair
+from mesh.features.landing.receipts import receipt_of
+from mesh.features.landing.records import commit_in, mapping_at, require_commit, text_in
+from mesh.features.landing.role import FOLDER
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.operations.args import LandingTargetArgs, LandingTargetRecordArgs
+from mesh.operations.context import Context
+from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.reading import read_fields
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import from_json, iso
+
+_PREFIX: Final = "_check:"
+#: A paused lander checks again at least every 30 minutes, so an older finding is of one that quit.
+PAUSED_MS_MAX: Final = 3 * 3_600_000
+
+
+class Finding(TypedDict):
+    """
+    One machine's latest run of the check on the target alone.
+
+    `blame` is None after a pass, and otherwise `target`, or `machine` if it passes on `passes_on`.
+    """
+
+    repository: str
+    branch: str
+    commit: str
+    tree: str | None
+    command: str | None
+    blame: str | None
+    passes_on: str | None
+    output: str
+    by: str
+    node_id: str
+    at_ms: int
+    at: str
+
+
+class Repair(WorknodeRef):
+    """The task that is to make a target pass."""
+
+    stage: Stage | None
+
+
+class TargetState(TypedDict):
+    """
+    The finding by which a target fails, if it does, and those of the landers that paused.
+
+    `passed_at` is when a target that had failed was last found to pass.
+    """
+
+    repository: str
+    branch: str
+    failing: Finding | None
+    passed_at: str | None
+    repair: Repair | None
+    paused: list[Finding]
+
+
+class Blame(TypedDict):
+    """Whose fault a failed check of the target is; see `Finding`."""
+
+    blame: str | None
+    passes_on: str | None
+
+
+def _findings(context: Context) -> Iterator[Finding]:
+    replica = context.node.replica
+    folder = folder_named(replica.store, FOLDER)
+    for key in read_fields(replica, folder).cell_keys() if replica.store.exists(folder) else ():
+        stored = mapping_at(replica, folder, key[1]) if key[1].startswith(_PREFIX) else {}
+        commit, at_ms = commit_in(stored.get("commit")), stored.get("at_ms")
+        if commit is not None and type(at_ms) is int and 0 <= at_ms < 2**47:
+            yield {
+                "repository": str(stored.get("repository")),
+                "branch": str(stored.get("branch")),
+                "commit": commit,
+                "tree": commit_in(stored.get("tree")),
+                "command": text_in(stored.get("command")),
+                "blame": text_in(stored.get("blame")),
+                "passes_on": text_in(stored.get("passes_on")),
+                "output": text_in(stored.get("output")) or "",
+                "by": str(stored.get("by")),
+                "node_id": key[1].rpartition(":")[2],
+                "at_ms": at_ms,
+                "at": iso(at_ms),
+            }
+
+
+def _findings_on(context: Context, repository: str, branch: str) -> list[Finding]:
+    own = (f for f in _findings(context) if (f["repository"], f["branch"]) == (repository, branch))
+    return sorted(own, key=lambda finding: (finding["at_ms"], finding["node_id"]))
+
+
+def target_state(context: Context, repository: str, branch: str) -> TargetState:
+    node, findings = context.node, _findings_on(context, repository, branch)
+    last = next((f for f in reversed(findings) if f["blame"] != "machine"), None)
+    failing = last if last and last["blame"] else None
+    now_ms = node.now().wall_ms
+    task = repair.repair_of(context, repository, branch) if failing else None
+    return {
+        "repository": repository,
+        "branch": branch,
+        "failing": failing,
+        "passed_at": last["at"] if last and not failing else None,
+        "repair": None
+        if task is None
+        else {**reference(node.replica, task), "stage": node.tasks.stage(task, now_ms)},
+        "paused": [
+            f for f in findings if f["blame"] == "machine" and now_ms - f["at_ms"] < PAUSED_MS_MAX
+        ],
+    }
+
+
+def target_states(context: Context) -> list[TargetState]:
+    """Return the state of every target on which a check has ever failed."""
+    targets = {(finding["repository"], finding["branch"]) for finding in _findings(context)}
+    return [target_state(context, *target) for target in sorted(targets)]
+
+
+async def show(context: Context, args: LandingTargetArgs) -> TargetState:
+    return target_state(context, args["repository"], args["branch"])
+
+
+async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
+    """Record the outcome of the check on a target, and open or cancel its repair task."""
+    node, repository, branch = context.node, args["repository"], args["branch"]
+    passes_on = None if args["passed"] else _passes_on(context, args)
+    blame = None if args["passed"] else "machine" if passes_on else "target"
+    before = target_state(context, repository, branch)
+    writes: list[Write] = []
+    if blame or before["failing"] or before["paused"]:
+        stored = {
+            **{name: value for name, value in args.items() if name in Finding.__annotations__},
+            "commit": require_commit(args["commit"]),
+            "blame": blame,
+            "passes_on": passes_on,
+            "by": node.name,
+            # Later than every finding that this node has seen, whatever their clocks said.
+            "at_ms": max(
+                [node.now().wall_ms]
+                + [f["at_ms"] + 1 for f in _findings_on(context, repository, branch)]
+            ),
+        }
+        name = hashlib.sha256(f"{repository} {branch}".encode()).hexdigest()[:16]
+        name = f"{_PREFIX}{name}:{node.node_key.hex()[:16]}"
+        folder = folder_named(node.replica.store, FOLDER)
+        writes = folder_writes(node.replica.store, FOLDER)
+        writes.append(SetRegister(folder, NS_PLAIN, name, from_json(stored)))
+    repairs: list[Write] = []
+    if blame is None and writes:
+        repairs = repair.cancel_writes(context, repository, branch)
+    elif blame == "target" and args["repair"]:
+        repairs = repair.create_writes(context, args, is_new=before["failing"] is None)
+    # A lander that is confined to a project cannot write the folder. Its waits still say why.
+    for batch in filter(None, (writes, repairs)):
+        with suppress(Denied):
+            await context.submit(batch)
+    return {"blame": blame, "passes_on": passes_on}
+
+
+def _passes_on(context: Context, args: LandingTargetRecordArgs) -> str | None:
+    """Return another machine on which this tree passed the command, and has not failed it since."""
+    replica, own = context.node.replica, context.node.node_key.hex()[:16]
+    run = (args["tree"], args["command"])
+    findings = {
+        finding["node_id"]: finding
+        for finding in _findings_on(context, args["repository"], args["branch"])
+        if (finding["tree"], finding["command"]) == run and finding["node_id"] != own
+    }
+    passes = [finding["by"] for finding in findings.values() if finding["blame"] is None]
+    with suppress(NotFound):
+        receipt = receipt_of(replica, resolve(replica, args["landed"])) if args["landed"] else None
+        if (
+            receipt is not None
+            and (receipt["tree"], receipt["command"], receipt["outcome"]) == (*run, "passed")
+            and receipt["node_id"][:16] not in {own, *findings}
+        ):
+            passes.append(receipt["by"])
+    return passes[0] if passes else None

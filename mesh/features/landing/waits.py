@@ -1,0 +1,168 @@
+"""
+Why a delivery has not landed yet.
+
+A worker or lander that cannot advance one records the reason on the task. Waiting for a turn, for
+a check or for a lander is derived on read.
+"""
+
+from __future__ import annotations
+
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.hlc import milliseconds
+from mesh.core.errors import Conflict
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
+from mesh.features.landing.records import Target, mapping_at, target_of, text_in
+from mesh.features.landing.role import has_lander
+from mesh.features.landing.target_state import target_state
+from mesh.features.memory.handlers import caller_name
+from mesh.operations.args import LandingWaitArgs
+from mesh.operations.context import Context
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import from_json, iso
+
+_WAITING: Final = "_waiting"
+TARGET_FAILING: Final = "target_failing"
+#: A wait that should end by itself, such as an outage, needs a person after this long. A guess.
+LASTING_MS: Final = 30 * 60_000
+#: Landers look at the queue every few seconds, so after this long without a claim none is running.
+NO_LANDER_MS: Final = 2 * 60_000
+
+
+class Wait(TypedDict):
+    """
+    The reason why a delivery waits; `hint` is the next step, and `by` who found the obstacle.
+
+    The codes `checking` and `queued` mean that nothing is wrong.
+    """
+
+    code: str
+    message: str
+    hint: str
+    needs_person: bool
+    since: str
+    by: str | None
+
+
+def lander_claim(context: Context, task_id: WorknodeId) -> Step | None:
+    """Return the claim on a delivered task, unless its lease has expired."""
+    holder = context.node.tasks.current_claim(task_id)
+    return None if holder is None or is_lease_expired(context, task_id) else holder
+
+
+def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
+    """Return why a task in the stage `landing` waits, or what holds up the commit of a review."""
+    node, now_ms = context.node, context.node.now().wall_ms
+    stage = node.tasks.stage(task_id, now_ms)
+    if stage not in {Stage.LANDING, Stage.REVIEW}:
+        return None
+    delivery, target = current_delivery(node.replica, task_id), target_of(node.replica, task_id)
+    if delivery is None or target is None:
+        return None
+    stored = mapping_at(node.replica, task_id, _WAITING)
+    if stored.get("attempt") == delivery.attempt and type(at_ms := stored.get("at_ms")) is int:
+        at_ms = min(max(at_ms, 0), now_ms)
+        wait: Wait = {
+            "code": str(stored.get("code")),
+            "message": str(stored.get("message")),
+            "hint": text_in(stored.get("hint")) or "",
+            "needs_person": stored.get("needs_person") is True or now_ms - at_ms > LASTING_MS,
+            "since": iso(at_ms),
+            "by": text_in(stored.get("by")),
+        }
+        if wait["code"] != TARGET_FAILING:
+            return wait
+        if failing := _on_failing_target(context, target, wait):
+            return failing
+    if stage is Stage.REVIEW:
+        return None
+    return _derived(context, task_id, target, milliseconds(delivery.hlc))
+
+
+def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | None:
+    """Add the state of the repair to *wait*; None if the target has passed since."""
+    state = target_state(context, target["repository"] or "", target["branch"])
+    if state["passed_at"] is not None and state["passed_at"] > wait["since"]:
+        return None
+    repair = state["repair"]
+    if repair is None:
+        return {**wait, "needs_person": True}
+    is_moving = repair["stage"] in {Stage.RUNNING, Stage.LANDING}
+    hint = f"its repair, task {repair['short']}, is in the stage {repair['stage']}"
+    if not is_moving:
+        hint += f": see `mesh why {repair['short']}`, or push a fix to {target['branch']}"
+    return {**wait, "hint": hint, "needs_person": not is_moving}
+
+
+def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms: int) -> Wait:
+    node, branch = context.node, target["branch"]
+
+    def wait(code: str, message: str, hint: str = "", by: str | None = None) -> Wait:
+        return Wait(
+            code=code,
+            message=message,
+            hint=hint,
+            needs_person=code == "no_lander",
+            since=iso(delivered_ms),
+            by=by,
+        )
+
+    if (claim := lander_claim(context, task_id)) is not None:
+        name = holder_name(context, claim)
+        checking = wait("checking", f"{name} is landing it on {branch}", by=name)
+        return {**checking, "since": iso(milliseconds(claim.hlc))}
+    is_mesh = target["via"] == "mesh"
+    has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
+    is_recent = node.now().wall_ms - delivered_ms < NO_LANDER_MS
+    if has_role and (is_recent or _is_being_served(context, branch)):
+        return wait("queued", f"it is in the queue of {branch}")
+    command = f"mesh land {branch}{' --via mesh' if is_mesh else ''}"
+    command += " --check COMMAND" if target["checked"] else ""
+    return wait("no_lander", f"no lander is running for {branch}", f"in a clone, run: {command}")
+
+
+def _is_being_served(context: Context, branch: str) -> bool:
+    """Return whether a lander has a delivery for *branch* right now."""
+    node = context.node
+    now_ms = node.now().wall_ms
+    return any(
+        (target := target_of(node.replica, task)) is not None
+        and target["branch"] == branch
+        and lander_claim(context, task) is not None
+        for task in node.tasks.claimed()
+        if node.tasks.stage(task, now_ms) is Stage.LANDING
+    )
+
+
+def clear_writes(context: Context, task_id: WorknodeId) -> list[Write]:
+    """Return the write that ends a recorded wait, if there is one."""
+    is_waiting = mapping_at(context.node.replica, task_id, _WAITING)
+    return [SetRegister(task_id, NS_PLAIN, _WAITING, None)] if is_waiting else []
+
+
+async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
+    """Record why a task's work cannot advance, or without a code that it advances again."""
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    # A worker finds that it cannot publish a commit just before it delivers it.
+    attempt = current_delivery(replica, task_id) or replica.store.task_state(task_id).holder
+    if attempt is None:
+        short = short_id(replica, task_id)
+        raise Conflict(f"task {short} has no work that could wait", hint=f"see: mesh show {short}")
+    stored = mapping_at(replica, task_id, _WAITING)
+    wait = {name: value for name, value in args.items() if name != "node"}
+    wait["attempt"] = attempt.attempt
+    writes = clear_writes(context, task_id) if args["code"] is None else []
+    is_repeated = wait.items() <= stored.items() and args["code"] != TARGET_FAILING
+    if args["code"] is not None and not is_repeated:
+        wait |= {"by": caller_name(context), "at_ms": context.node.now().wall_ms}
+        writes = [SetRegister(task_id, NS_PLAIN, _WAITING, from_json(wait))]
+    if writes:
+        await context.submit(writes)
+    return wait_of(context, task_id)
