@@ -1,5 +1,5 @@
 """
-The queries whose results are compared between the release and the current code.
+The queries whose results are compared between a release and the current code.
 
 `record.py` runs this file against the release, so it imports nothing from `tests`.
 """
@@ -33,6 +33,23 @@ def _queries(ids):
     yield "ps", {"all": True}
     yield "inbox", {"session": "builder", "keep": True}
     yield "prime", {"session": "builder"}
+    if "landed" in ids:
+        yield from _queries_since_0_2(ids)
+
+
+def _queries_since_0_2(ids):
+    for name in ("landed", "bundled", "broken", "waiting", "asked", "answered", "leaked", "old"):
+        for query in ("show", "history", "file_list"):
+            yield query, {"node": ids[name]}
+    for name in ("landed", "bundled"):
+        yield "diff", {"node": ids[name]}
+        yield "task_log", {"node": ids[name]}
+    yield "questions", {}
+    yield "review", {}
+    yield "budget_show", {"node": ids["office"]}
+    yield "file_keep", {"node": ids["office"]}
+    yield "file_list", {"node": ids["design"]}
+    yield "why", {"node": ids["paused"]}
 
 
 def read_home(perform, home, ids):
@@ -46,4 +63,5 @@ def read_home(perform, home, ids):
 
 def read_task_file(path):
     with mesh.connect(f"sqlite:{path}", session="reader") as session:
-        return {task.title: dict(session.show(task)) for task in session.list()}
+        tasks = {task.title: dict(session.show(task)) for task in session.list()}
+    return json.loads(json.dumps(tasks))

@@ -1,5 +1,5 @@
 """
-Record the samples of the release named in `release.py`, using that release's own code.
+Record the samples of the latest release in `release.py`, using that release's own code.
 
 Run this once per release, never to make a test pass. The namespaces keep the recording machine's
 paths, host name and addresses out of the samples:
@@ -19,15 +19,18 @@ import sqlite3
 import subprocess
 import tarfile
 import time
+from functools import partial
 from pathlib import Path
 
-from tests.cli.machine import LOOPBACK_ONLY
-from tests.released.home import IMPORTED, archived_file
-from tests.released.release import ReleasedMachine, release_python
-from tests.released.sample import AGENTS, RECORDED_IN, SAMPLES, write_launchers
+from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
+from tests.released.home import HERE, IMPORTED, archived_file
+from tests.released.release import LATEST, ReleasedMachine, release_python
+from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
 
+SAMPLES = HERE / LATEST
 HOME = RECORDED_IN / "home"
 PROJECT = RECORDED_IN / "project"
+run_python = partial(release_python, release=LATEST)
 
 # In these scripts, `NAME = command` makes the id in the result available as `{NAME}`.
 TREE = """
@@ -102,6 +105,37 @@ config set programs /bin/sleep
 config set alerts file:/srv/sample/alerts
 spawn --name sleeper --restart always -- /bin/sleep 600
 """
+OVERSIGHT = """
+office = create Office --kind project
+budget set {office} --cost 5 --tokens 100000 --runs 20 --per total
+file keep {office} 90d
+attach {design} list.md --pin --meta source=wiki
+asked = create Asked --under {office}
+claim {asked} --session bot
+usage record {asked} --cost 1.25 --input-tokens 900 --output-tokens 80 --model small --session bot
+ask {asked} 'Are guests allowed?' --session bot
+answered = create Answered --under {office}
+claim {answered} --session bot
+ask {answered} 'Which colour?' --session bot
+answer {answered} Blue
+leaked = create Leaked --under {office} --description 'The key is hunter2-hunter2'
+redact {leaked} hunter2-hunter2
+update {leaked} --description 'The key was rotated'
+waiting = create Waiting --under {office}
+gate add read --human --on {office} --where 'title = Waiting'
+claim {waiting} --session bot
+done {waiting} --result 'Please read' --session bot
+paused = create Paused --kind project
+create Held --under {paused}
+pause {paused}
+plan add Steps --phase 'draft: docs/**' --phase 'final: src/**' --auto --on {paused}
+restrict intern --role worker
+steal --allow {swarm}
+old = create Old --under {office}
+close {old}
+"""
+#: The worker's command. It commits a file that is named after its task.
+AGENT = 'echo working; echo done > "$MESH_TASK_TITLE"; git add .; git commit -qm "$MESH_TASK_TITLE"'
 #: More entries than the 1,024 that stay unpacked, and a SQLite task file.
 LIBRARY_CALLS = """
 import mesh
@@ -124,7 +158,7 @@ with mesh.connect("sqlite:/srv/sample/tasks.db", session="builder") as session:
 SERVICE_FILES = """
 import sys
 from pathlib import Path
-from cli.services import service_of
+from cli.daemon.service_files import service_of
 root = Path("/srv/sample")
 sys.executable = str(root / "bin/python")
 for platform, name, program in ("linux", "mesh.service", "mesh"), ("darwin", "mesh.plist", ""):
@@ -133,7 +167,7 @@ for platform, name, program in ("linux", "mesh.service", "mesh"), ("darwin", "me
 """
 ANSWERS = """
 import json, pathlib, runpy, sys, time
-from mesh.api.direct import perform
+from mesh.api.offline import perform
 sample = runpy.run_path(sys.argv[1])
 facts = json.loads(pathlib.Path("/srv/sample/facts.json").read_text())
 time.time_ns = lambda: facts["now_ms"] * 1_000_000
@@ -167,10 +201,46 @@ def _write_import_sources():
         """)
 
 
+def _git(folder, *arguments):
+    subprocess.run(["git", "-C", folder, *arguments], check=True, capture_output=True)
+
+
+def _land_work(laptop, ids):
+    """Land a task through a remote and one through the mesh, and fail the check of a third."""
+    _git(".", "init", "--bare", "--template=", "-b", "main", "origin.git")
+    for name, title, via in ("site", "landed", "origin"), ("tool", "bundled", "mesh"):
+        folder = RECORDED_IN / name
+        _git(".", "init", "--template=", "-b", "main", name)
+        _git(folder, "config", "user.name", "test")
+        _git(folder, "config", "user.email", "test@example.com")
+        _git(folder, "commit", "--allow-empty", "-m", f"Begin the {name}")
+        ids[name] = laptop.ok("create", name, "--kind", "project")["id"]
+        ids[title] = laptop.ok("create", title, "--under", ids[name])["id"]
+        if via == "origin":
+            _git(folder, "remote", "add", "origin", RECORDED_IN / "origin.git")
+            _git(folder, "push", "origin", "main")
+            _run_script(laptop, "broken = create broken --under {site} --set max_retries=0", ids)
+        laptop.ok("link", ids[name], cwd=folder)
+        landing = ("--land", "main", "--via", via, "--check", "echo checking; test ! -e broken")
+        run = laptop.run("work", "--until-empty", *landing, "--", "sh", "-c", AGENT, cwd=folder)
+        if via == "mesh":
+            run = laptop.run("land", *landing[1:], "--until-empty", cwd=folder)
+        assert laptop.ok("show", ids[title])["status"] == "completed", run
+
+
+def _wait_for_logs(laptop, ids):
+    """Attempt logs are attached in the background, once the mesh has a second member."""
+    deadline = time.monotonic() + RUN_S_MAX
+    for name in ("landed", "broken", "bundled"):
+        while "attempt-1.log" not in laptop.run("file", "list", ids[name]).stdout:
+            assert time.monotonic() < deadline
+            time.sleep(0.5)
+
+
 def _add_members(laptop, ids):
     """Add members that advertise no address, so that the sample never dials anything."""
     for name in ("server", "stolen", "retired"):
-        member = ReleasedMachine(RECORDED_IN.parent / name)
+        member = ReleasedMachine(RECORDED_IN.parent / name, LATEST)
         ticket = laptop.ok("invite")["tickets"][0]
         try:
             member.ok("join", ticket, "--name", name, "--advertise", "none", *LOOPBACK_ONLY)
@@ -189,7 +259,7 @@ def _add_members(laptop, ids):
 
 
 def _write_home():
-    laptop, ids = ReleasedMachine(HOME), {}
+    laptop, ids = ReleasedMachine(HOME, LATEST), {}
     founded = laptop.ok("init", "--name", "acme", "--node-name", "laptop", "--region", "eu")
     try:
         laptop.ok("up", *LOOPBACK_ONLY, "--http", "127.0.0.1:0")
@@ -198,9 +268,12 @@ def _write_home():
         laptop.ok("backup", "encrypted.backup", "--passphrase-file", "passphrase")
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
+        _land_work(laptop, ids)
+        _run_script(laptop, OVERSIGHT, ids)
         _run_script(laptop, MEMORY_AND_POLICY, ids)
         _add_members(laptop, ids)
-        release_python("-c", LIBRARY_CALLS)
+        _wait_for_logs(laptop, ids)
+        run_python("-c", LIBRARY_CALLS)
         facts["token"] = laptop.ok("token", "create", "--name", "dashboard")["token"]
         facts["ticket"] = laptop.ok("invite", "--no-address", "--ttl", "1d")["tickets"][0]
     finally:
@@ -225,15 +298,15 @@ def main():
     _write_import_sources()
     facts = _write_home() | {"now_ms": time.time_ns() // 1_000_000}
     Path("facts.json").write_text(json.dumps(facts, indent=1))
-    release_python("-c", SERVICE_FILES)
+    run_python("-c", SERVICE_FILES)
     shutil.rmtree("bin")
     with tarfile.open(SAMPLES / "sample.tar.xz", "w:xz") as archive:
         archive.add(RECORDED_IN, ".", filter=archived_file)
-    answers = json.loads(release_python("-c", ANSWERS, SAMPLES.parent / "queries.py"))
+    answers = json.loads(run_python("-c", ANSWERS, SAMPLES.parent / "queries.py"))
     for name, results in answers.items():
         lines = [f"{json.dumps(query)}: {json.dumps(result)}" for query, result in results.items()]
         (SAMPLES / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
-    (SAMPLES / "surface.json").write_text(release_python(SAMPLES.parent / "surface.py"))
+    (SAMPLES / "surface.json").write_text(run_python(SAMPLES.parent / "surface.py"))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The sample written by the release: a home, backups, a task file, service files and hooks."""
+"""The sample written by each release: a home, backups, a task file, service files and hooks."""
 
 import json
 import shlex
@@ -6,9 +6,7 @@ import sys
 from pathlib import Path
 
 from tests.released.home import HERE, extract
-from tests.released.release import RELEASE
 
-SAMPLES = HERE / RELEASE
 #: The folder that paths inside the sample refer to.
 RECORDED_IN = Path("/srv/sample")
 AGENTS = ("claude", "codex", "cursor", "gemini", "opencode")
@@ -23,9 +21,9 @@ def write_launchers(folder: Path) -> None:
         (folder / name).chmod(0o755)
 
 
-def unpack(folder: Path) -> dict:
+def unpack(folder: Path, release: str) -> dict:
     """Install the sample in *folder*, adjust the paths in its text files, and return its facts."""
-    extract(SAMPLES / "sample.tar.xz", folder)
+    extract(HERE / release / "sample.tar.xz", folder)
     for path in folder.rglob("*"):
         if path.is_file() and b"\0" not in (content := path.read_bytes()):
             path.write_bytes(content.replace(bytes(RECORDED_IN), bytes(folder)))

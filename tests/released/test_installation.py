@@ -1,4 +1,4 @@
-"""An installation that the release set up keeps running after the package is upgraded."""
+"""An installation that a release set up keeps running after the package is upgraded."""
 
 import contextlib
 import http.client
@@ -16,6 +16,7 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
+from tests.released.release import COMMITS
 from tests.released.sample import AGENTS, unpack
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -24,10 +25,10 @@ pytestmark = [pytest.mark.full, pytest.mark.integration]
 class Installation(Machine):
     """The unpacked sample. Its clock resumes at the recording time, so nothing has expired."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, release):
         super().__init__(folder / "home")
         self.project = folder / "project"
-        self.facts = unpack(folder)
+        self.facts = unpack(folder, release)
         self.ids = self.facts["ids"]
         self.environment = {
             OFFSET_VARIABLE: str(self.facts["now_ms"] - time.time_ns() // 1_000_000),
@@ -53,9 +54,9 @@ class Installation(Machine):
         )
 
 
-@pytest.fixture
-def laptop(tmp_path):
-    installation = Installation(tmp_path)
+@pytest.fixture(params=COMMITS)
+def laptop(request, tmp_path):
+    installation = Installation(tmp_path, request.param)
     yield installation
     installation.end()
 
@@ -106,6 +107,19 @@ def test_triggers_voters_and_gates_resume(laptop):
     laptop.ok("claim", check["id"], "--session", "checker")
     laptop.ok("gate", "check", check["id"], "--session", "checker")
     assert laptop.ok("show", laptop.ids["delivered"])["status"] == "completed"
+
+
+@pytest.mark.parametrize("laptop", ["0.2.0"], indirect=True)
+def test_landing_through_the_mesh_continues(laptop, tmp_path):
+    laptop.project = tmp_path / "tool"
+    laptop.ok("up")
+    task = laptop.ok("create", "Second")["id"]
+    # The plan of the sample allows only this folder.
+    agent = ("sh", "-c", "mkdir src; touch src/a; git add .; git commit -qm Second")
+    laptop.run("work", "--until-empty", "--land", "main", "--via", "mesh", "--", *agent)
+    run = laptop.run("land", "main", "--via", "mesh", "--until-empty")
+    assert laptop.ok("show", task)["status"] == "completed", run
+    assert laptop.shell("git ls-tree --name-only main").stdout.split() == ["bundled", "src"]
 
 
 def test_ticket_and_recovery_code_are_accepted(laptop, tmp_path):

@@ -1,5 +1,6 @@
-"""The current code reads and extends the home, backups and task file that the release wrote."""
+"""The current code reads and extends the home, backups and task file that each release wrote."""
 
+import hashlib
 import json
 import sqlite3
 import time
@@ -12,9 +13,12 @@ from mesh.api.offline import perform
 from mesh.node.repair import repair_home
 from mesh.node.restore import restore_home
 from mesh.storage import Home
+from mesh.worknode.text import id_bytes
 from tests.released.compare import differences
+from tests.released.home import HERE
 from tests.released.queries import read_home, read_task_file
-from tests.released.sample import SAMPLES, unpack
+from tests.released.release import COMMITS
+from tests.released.sample import unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
 PROSE = {"why", "help", "caveats", "revoked"}
@@ -22,17 +26,22 @@ PROSE = {"why", "help", "caveats", "revoked"}
 INSTALLATION = ("version", "home", "free_bytes", "disk")
 
 
+@pytest.fixture(params=COMMITS)
+def release(request):
+    return request.param
+
+
 @pytest.fixture(autouse=True)
-def facts(tmp_path, monkeypatch):
+def facts(tmp_path, monkeypatch, release):
     """Unpack the sample, and stop the wall clock at the time when its results were recorded."""
-    facts = unpack(tmp_path)
+    facts = unpack(tmp_path, release)
     monkeypatch.setattr(time, "time_ns", lambda: facts["now_ms"] * 1_000_000)
     monkeypatch.setattr(time, "time", lambda: facts["now_ms"] / 1_000)
     return facts
 
 
-def recorded(name):
-    return json.loads((SAMPLES / f"{name}.json").read_text())
+def recorded(release, name):
+    return json.loads((HERE / release / f"{name}.json").read_text())
 
 
 def without_prose(value, key=None):
@@ -62,8 +71,10 @@ def comparable(results):
     return results | {"kind_list": by_name(kinds), "roles": by_name(results["roles"])}
 
 
-def corrected(results):
+def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
+    if release != "0.1.0":
+        return results
     # A check is offered only to validators.
     results["ready"] = [task for task in results["ready"] if task["title"] != "Check: Delivered"]
     results["backlog"]["ready"] -= 1
@@ -86,16 +97,18 @@ def fields_of(result):
     return result.get("fields", {}) if isinstance(result, dict) else {}
 
 
-def test_home_gives_the_released_results(tmp_path, facts):
+@pytest.mark.full
+def test_home_gives_the_released_results(tmp_path, facts, release):
     results = read_home(perform, tmp_path / "home", facts["ids"])
-    assert differences(comparable(corrected(recorded("home"))), comparable(results)) == []
+    expected = corrected(release, recorded(release, "home"))
+    assert differences(comparable(expected), comparable(results)) == []
 
 
-def test_replaying_the_log_gives_the_released_state(tmp_path):
+def test_replaying_the_log_gives_the_released_state(tmp_path, release):
     with closing(sqlite3.connect(tmp_path / "home/mesh.db")) as database, database:
         assert database.execute("DELETE FROM snapshot").rowcount
     status = perform(tmp_path / "home", "status", {})
-    assert status["state_hash"] == recorded("home")["status"]["state_hash"]
+    assert status["state_hash"] == recorded(release, "home")["status"]["state_hash"]
 
 
 def test_released_claim_is_completed_and_unblocks_its_dependant(tmp_path, facts):
@@ -122,9 +135,37 @@ def test_backup_of_a_mesh_with_peers_restores_unsent_writes_after_recovery(tmp_p
     assert contents(home) == contents(tmp_path / "home")
 
 
-def test_task_file_gives_the_released_results_and_accepts_work(tmp_path):
+@pytest.mark.parametrize("release", ["0.2.0"])
+@pytest.mark.parametrize("source", ["home", "plain.backup"])
+def test_every_file_is_intact(tmp_path, facts, source):
+    home = tmp_path / "home"
+    if source != "home":
+        home = tmp_path / "restored"
+        restore_home(tmp_path / source, home, facts["now_ms"])
+    files = [
+        file
+        for name in ("design", "landed", "broken", "bundled")
+        for file in perform(home, "file_list", {"node": facts["ids"][name]})
+    ]
+    assert {file["role"] for file in files} >= {"file", "log", "patch", "bundle"}
+    for file in files:
+        saved = tmp_path / file["id"]
+        perform(home, "file_get", {"file": file["id"], "to": str(saved)})
+        assert hashlib.sha256(saved.read_bytes()).hexdigest() == file["sha256"]
+
+
+@pytest.mark.parametrize("release", ["0.2.0"])
+async def test_evicted_task_is_reopened(tmp_path, facts):
+    task = facts["ids"]["old"]
+    async with mesh.open_node(tmp_path / "home", listen=(), mdns=False, is_offline=True) as node:
+        assert id_bytes(task) in node.replica.store.worknodes.finished
+        await node.update(task, set={"status": "pending"})
+        assert task in [ready.id for ready in await node.ready(under=facts["ids"]["office"])]
+
+
+def test_task_file_gives_the_released_results_and_accepts_work(tmp_path, release):
     tasks = read_task_file(tmp_path / "tasks.db")
-    assert differences(without_prose(recorded("tasks")), without_prose(tasks)) == []
+    assert differences(without_prose(recorded(release, "tasks")), without_prose(tasks)) == []
     with mesh.connect(f"sqlite:{tmp_path / 'tasks.db'}", session="builder") as session:
         session.done(tasks["Draft"])
         assert [task.title for task in session.ready()] == ["Print"]

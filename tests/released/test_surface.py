@@ -3,12 +3,15 @@
 import json
 from pathlib import Path
 
-from tests.released.release import RELEASE
+import pytest
+
+from tests.released.release import COMMITS
 from tests.released.surface import breaks, surface
 
 
-def test_released_surface_is_kept():
-    snapshot = json.loads((Path(__file__).parent / RELEASE / "surface.json").read_text())
+@pytest.mark.parametrize("release", COMMITS)
+def test_released_surface_is_kept(release):
+    snapshot = json.loads((Path(__file__).parent / release / "surface.json").read_text())
     released = {name: set(facts.split()) for name, facts in snapshot.items()}
     assert breaks(released, surface()) == []
 
