@@ -36,6 +36,7 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
     lines = [listing, ""]
     lines += [f"result: {one_line(item['result'])}"] if item["result"] else []
     lines += [f"result: mesh show {item['document'][:12]}"] if item["document"] else []
+    lines += [f"held:   {one_line(item['held'])}"] if item.get("held") else []
     lines += [f"files:  {one_line(', '.join(item['files']))}"] if item["files"] else []
     return "\n".join([*lines, f"decide: mesh review {short(item)} --approve, or --reject TEXT"])
 

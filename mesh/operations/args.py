@@ -536,6 +536,14 @@ class LandingClaimArgs(TypedDict):
     commit: str | None
 
 
+class LandingHoldArgs(TypedDict):
+    node: str
+    commit: str | None
+    reason: str
+    files: tuple[str, ...]
+    patch: str | None
+
+
 class LandingQueueArgs(TypedDict):
     branch: str
     repository: str | None
@@ -571,6 +579,10 @@ class LandingReleaseArgs(TypedDict):
 class LandingReopenArgs(TypedDict):
     node: str
     commit: str
+
+
+class LandingSyncArgs(TypedDict):
+    timeout: float
 
 
 class LandingTargetArgs(TypedDict):

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.diff import DiffView
     from mesh.features.landing.queue import QueuedDelivery
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
+    from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
@@ -77,5 +78,9 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["landing_target_record"], args: Args, /, *, timeout_s: float = ...
     ) -> Blame: ...
+    @overload
+    def __call__(
+        self, op: Literal["landing_hold"], args: Args, /, *, timeout_s: float = ...
+    ) -> Held: ...
     @overload
     def __call__(self, op: str, args: Args, /, *, timeout_s: float = ...) -> object: ...

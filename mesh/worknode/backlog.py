@@ -25,6 +25,8 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.worknode.cancellation import CANCELLED
+from mesh.worknode.delivery import delivery_of
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.gates import checked_task
 from mesh.worknode.names import ancestors_of
@@ -386,12 +388,34 @@ class Backlog:
         if not self._is_in_tree(node):
             return Obstacle(WaitReason.ARCHIVED, "is archived")
         if row.parked is not None:
-            return Obstacle(*_PARKED[row.parked], self._open_below(node))
+            return self._parked_obstacle(node, row.parked)
         if obstacle := self._blockers_of(node) or own:
             return obstacle
         if full := self.full().intersection(ancestors_of(self.store, node)):
             return Obstacle(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
         return self.held_back(node, now_ms)
+
+    def _parked_obstacle(self, node: WorknodeId, stage: Stage) -> Obstacle:
+        if stage is Stage.LANDING and (suspension := self.suspension(node)):
+            return suspension
+        reason, why = _PARKED[stage]
+        if stage is Stage.REVIEW:
+            delivery = delivery_of(self.store.worknodes[node], self.store.task_state(node))
+            if delivery is not None and delivery.hold is not None and delivery.hold.missing:
+                why = f"{why}: {delivery.hold.reason}"
+        return Obstacle(reason, why, self._open_below(node))
+
+    def suspension(self, node: WorknodeId) -> Obstacle | None:
+        """Return why a delivery must not land for now: a pause, or a cancelled ancestor."""
+        self.refresh()
+        for item in (node, *ancestors_of(self.store, node)):
+            if (row := self.row(item)) is not None and (row.is_paused or row.status == CANCELLED):
+                state = "paused" if row.is_paused else CANCELLED
+                if item == node:
+                    return Obstacle(WaitReason.DELIVERED, f"does not land while it is {state}")
+                why = f"does not land while an ancestor is {state}"
+                return Obstacle(WaitReason.DELIVERED, why, (item,))
+        return None
 
     def held_back(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
         """

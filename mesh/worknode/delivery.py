@@ -4,6 +4,8 @@ Deliveries: finished work that must be approved or merged before its task is com
 A delivery is a register on the task. Each verdict copies the delivery that it judges, so an
 approval never carries over to another attempt or commit. Verdicts are in the approval namespace,
 which only members with APPROVE can write.
+
+A *hold* returns a delivery from `landing` to `review`: it asks for verdicts that are newer than it.
 """
 
 from __future__ import annotations
@@ -24,6 +26,9 @@ DELIVERED: Final = "delivered"
 RESULT: Final = "_result"
 LAND: Final = "_land"
 LANDED: Final = "_landed"
+#: Plain registers: the latest hold, and the question that an agent asked instead of delivering.
+HOLD: Final = "_hold"
+QUESTION: Final = "_question"
 #: A plain set with the number of every attempt that ended in a delivery.
 DELIVERED_ATTEMPTS: Final = "_delivered_attempts"
 
@@ -35,6 +40,22 @@ OVERRIDE: Final = "override"
 
 
 @frozen
+class Hold:
+    """
+    A lander's demand that a delivery be reviewed before it lands.
+
+    Attributes:
+        keys: What this and earlier holds on the delivery were about, so that none is repeated.
+        missing: The verdicts that it still waits for.
+    """
+
+    reason: str
+    files: tuple[str, ...]
+    keys: tuple[str, ...]
+    missing: frozenset[Verdict]
+
+
+@frozen
 class Delivery:
     """
     The latest result submitted for a task, which may await review or merging.
@@ -42,7 +63,7 @@ class Delivery:
     Attributes:
         document: The stored submission: `attempt`, `by`, `commit`, `files` and `needs`.
         is_current: False once it is rejected, or the task has failed or been requeued since.
-        missing: The approvals that it still needs.
+        missing_as_delivered: The approvals that it still needs, apart from those of a hold.
         target: Where it is to be merged, if anywhere.
     """
 
@@ -50,8 +71,14 @@ class Delivery:
     hlc: int
     dot: Dot
     is_current: bool
-    missing: frozenset[Verdict]
+    missing_as_delivered: frozenset[Verdict]
     target: Json
+    hold: Hold | None
+
+    @property
+    def missing(self) -> frozenset[Verdict]:
+        """The approvals that it still needs."""
+        return self.missing_as_delivered.union(self.hold.missing if self.hold else ())
 
     @property
     def attempt(self) -> int:
@@ -87,11 +114,33 @@ def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
         hlc=cell.hlc,
         dot=cell.dot,
         is_current=not is_superseded and False not in verdicts.values(),
-        missing=frozenset(
+        missing_as_delivered=frozenset(
             name for name, ok in verdicts.items() if name in needs and not (ok or is_waived)
         ),
         target=_register(record, NS_PLAIN, LAND),
+        hold=_hold_on(record, document),
     )
+
+
+def _hold_on(record: Worknode, document: Json) -> Hold | None:
+    cell = record.cells.get((NS_PLAIN, HOLD, REGISTER))
+    if not isinstance(cell, RegisterCell):
+        return None
+    stored, held_hlc = to_json(cell.value), cell.hlc
+    if not isinstance(stored, dict) or stored.get("delivered") != document:
+        return None
+
+    def texts(key: str) -> tuple[str, ...]:
+        return tuple(map(str, stored[key])) if isinstance(stored.get(key), list) else ()
+
+    def is_given(name: Verdict) -> bool:
+        verdict = record.cells.get((NS_APPROVAL, name, REGISTER))
+        is_newer = isinstance(verdict, RegisterCell) and verdict.hlc > held_hlc
+        return is_newer and verdict_on(record, name, document) is True
+
+    names: tuple[Verdict, ...] = () if is_given(OVERRIDE) else (ATTESTED, REVIEWED)
+    missing = frozenset(name for name in names if name in texts("needs") and not is_given(name))
+    return Hold(str(stored.get("reason")), texts("files"), texts("keys"), missing)
 
 
 def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:

@@ -23,7 +23,8 @@ from crdt.classes import frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.worknode.delivery import delivery_of
+from mesh.worknode.cancellation import CANCELLED, standing_cancellation
+from mesh.worknode.delivery import QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.gates import gate_cells
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
@@ -36,9 +37,8 @@ from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 #: A timestamp and an operation's index order all creations.
 _CREATION_BITS: Final = 64 + DOT_INDEX_BITS
 ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
-#: Hidden plain registers: the record of `mesh pause`, and an agent's open question.
+#: The hidden plain register with the record of `mesh pause`.
 PAUSE: Final = "_pause"
-QUESTION: Final = "_question"
 #: Retries after a failure, unless the task sets `max_retries`.
 RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
@@ -84,6 +84,7 @@ class Row:
     """The scheduling data of one tree item: what decides whether and when agents can start it."""
 
     is_task: bool
+    #: The `status` field, or `cancelled` while a cancellation stands against later work.
     status: str
     parent: WorknodeId | None
     since_ms: int
@@ -195,6 +196,8 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
 def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
     """Return a task's status, and its lifecycle stage if it awaits review, merging or an answer."""
     status = status_of(record, task_state)
+    if status not in CLOSED and record.steps and standing_cancellation(record, task_state.order):
+        return CANCELLED, None
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER
     delivery = (

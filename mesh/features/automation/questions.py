@@ -29,13 +29,13 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
+from mesh.worknode.delivery import QUESTION
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
-from mesh.worknode.task import QUESTION
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
@@ -215,8 +215,7 @@ def _require_text(text: str, name: str) -> str:
 
 
 def _is_parked(context: Context, task_id: WorknodeId) -> bool:
-    reader = read_fields(context.node.replica, task_id)
-    return reader.register(*STATUS) == _BLOCKED and reader.register(*_QUESTION) is not None
+    return context.node.tasks.stage(task_id, context.node.now().wall_ms) is Stage.NEEDS_ANSWER
 
 
 def _view(context: Context, task_id: WorknodeId) -> TaskQuestions:

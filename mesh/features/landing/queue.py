@@ -15,7 +15,7 @@ from mesh.features.agents.claim_views import (
     holder_name,
     work_view,
 )
-from mesh.features.landing import role
+from mesh.features.landing import role, stops
 from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
@@ -95,6 +95,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             target["branch"] in {args["branch"], args["instead_of"]}
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
+            and backlog.suspension(task_id) is None
         ):
             # In the order of their claims, a later urgent task spoils no prediction.
             claim = lander_claim(context, task_id)
@@ -107,7 +108,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
 def _queued(
     context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
 ) -> QueuedDelivery:
-    replica = context.node.replica
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
     claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),
@@ -120,7 +121,7 @@ def _queued(
         "after": [
             id_text(other)
             for other in sorted(context.node.tasks.needs(task_id))
-            if context.node.tasks.stage(other, context.node.now().wall_ms) is Stage.LANDING
+            if context.node.tasks.stage(other, now_ms) in {Stage.REVIEW, Stage.LANDING}
         ],
         "is_repair": is_repair(replica, task_id, target["branch"]),
         "receipts": [receipt["commit"] for receipt in receipts_of(replica, task_id)],
@@ -136,6 +137,7 @@ async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
     """
     task_id = resolve(context.node.replica, args["node"])
     _require_landing(context, task_id, args["commit"])
+    await stops.require_not_stopped(context, task_id)
     await claim_delivery(context, task_id)
     require_claim_not_lost(context, task_id)
     return work_view(context, task_id)
@@ -146,6 +148,7 @@ async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
     require_commit(args["commit"])
     _require_landing(context, task_id, args["delivered"])
+    await stops.require_not_stopped(context, task_id)
     await claim_delivery(context, task_id)
     require_claim_not_lost(context, task_id)
     await context.submit([receipt_write(context, task_id, args)])
@@ -164,13 +167,13 @@ async def release(context: Context, args: LandingReleaseArgs) -> WorkView:
 
 async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
     task_id, branch = resolve(context.node.replica, args["node"]), args["branch"]
-    target = _require_landing(context, task_id)
     landing: Landing = {
         "branch": branch,
         "commit": require_commit(args["commit"]),
         "merged": args["merged"] and require_commit(args["merged"]),
         "term": None,
     }
+    target = await stops.admit_pushed(context, task_id)
     writes: list[Write] = []
     if landing["merged"]:
         writes.append(AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)))
@@ -209,10 +212,7 @@ def _require_landing(context: Context, task_id: WorknodeId, commit: str | None =
     delivery = current_delivery(node.replica, task_id)
     stage = node.tasks.stage(task_id, node.now().wall_ms)
     if stage is not Stage.LANDING or delivery is None or target is None:
-        raise Conflict(
-            f"task {short} is not waiting to be merged",
-            hint=f"check its current state: mesh show {short}",
-        )
+        raise stops.not_landing(context, task_id)
     if commit is not None and delivery.document.get("commit") != commit:
         raise Conflict(
             f"{commit[:12]} is not the commit that was submitted for {short}",

@@ -185,14 +185,17 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
                 f"task {short} can be completed only after its work is reviewed or merged",
                 hint=f"claim it and submit the work with `mesh done {short}`{override}",
             )
-    elif {
-        (NS_APPROVAL, verdict) for verdict in missing_verdicts(context, task_id, delivery)
-    } - written:
+        return
+    missing = missing_verdicts(context, task_id, delivery)
+    if (NS_PLAIN, LANDED) in written and delivery.hold is not None:
+        # The hold came too late to stop the push, and the landing must be on record.
+        missing -= delivery.hold.missing - delivery.missing_as_delivered
+    if {(NS_APPROVAL, verdict) for verdict in missing} - written:
         raise Precondition(
             f"task {short} is in review, and cannot be completed until it is approved",
             hint=f"approve or reject it with `mesh review {short}`{override}",
         )
-    elif delivery.target and (NS_PLAIN, LANDED) not in written:
+    if delivery.target and (NS_PLAIN, LANDED) not in written:
         raise Precondition(
             f"the work of task {short} has not been merged yet",
             hint=f"merge it with `mesh land`{override}",

@@ -29,12 +29,13 @@ from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.delivery import QUESTION
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle, column_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.task import QUESTION, Row
+from mesh.worknode.task import Row
 from mesh.worknode.task_state import FREE
 from mesh.worknode.text import Json, id_text, iso, to_json
 from mesh.worknode.view import WorknodeSummary

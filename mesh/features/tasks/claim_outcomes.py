@@ -19,6 +19,7 @@ from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import id_text
 
@@ -35,7 +36,9 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
         for result in filter(None, (state.result, *state.alternates))
     ):
         return ClaimState.COMPLETED
-    if is_archived(replica.store, task) or state.status in task_state.ENDED - {"completed"}:
+    stage = context.node.tasks.stage(task, context.node.now().wall_ms)
+    is_withdrawn = is_archived(replica.store, task) or stage is Stage.CANCELLED
+    if is_withdrawn or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN
     return ClaimState.HELD if claim is state.holder else _ended_state(context, task, claim)
 

@@ -101,6 +101,7 @@ class ReviewItem(WorknodeRef):
     A task that awaits review, as `mesh review` lists it.
 
     `by` is who submitted the work; None if the task was completed without its required checks.
+    `held` is why a lander returned it to review, if one did.
     """
 
     stage: Stage | None
@@ -111,6 +112,7 @@ class ReviewItem(WorknodeRef):
     files: list[str]
     result: str | None
     document: str | None
+    held: str | None
 
 
 # -- delivering -----------------------------------------------------------------------------------
@@ -158,20 +160,30 @@ async def deliver(
     if REVIEWED in required or read_fields(replica, task_id).register(NS_PLAIN, LAND):
         # Older nodes offer a pending task as soon as it has no open check.
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
-    check = None
     if ATTESTED in required:
-        key = CHECK_KEY + str(claim.attempt).encode()
-        check = worknode_id(task_id, CLASS_SHARED, key)
-        description = _CHECK_DESCRIPTION.format(check=id_text(check)[:12])
-        writes += [
-            Create(task_id, "task", shared_key=key),
-            SetRegister(check, NS_PLAIN, "title", f"Check: {title_of(replica, task_id)}"[:250]),
-            SetRegister(check, NS_PLAIN, "description", description),
-            SetRegister(check, NS_PLAIN, CHECKS, node_value(task_id)),
-            AddToSet(check, NS_PLAIN, "skills", VALIDATE),
-        ]
+        writes += check_writes(context, task_id, claim.attempt)
     await context.submit(writes)
-    return check
+    return _check_id(task_id, claim.attempt) if ATTESTED in required else None
+
+
+def _check_id(task_id: WorknodeId, attempt: int) -> WorknodeId:
+    return worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(attempt).encode())
+
+
+def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
+    """Return the writes that offer validators the check of a delivery, again if it has ended."""
+    replica, check = context.node.replica, _check_id(task_id, attempt)
+    if replica.store.exists(check):
+        is_ended = replica.store.task_state(check).is_ended
+        return [SetRegister(check, *STATUS, "pending")] if is_ended else []
+    description = _CHECK_DESCRIPTION.format(check=id_text(check)[:12])
+    return [
+        Create(task_id, "task", shared_key=CHECK_KEY + str(attempt).encode()),
+        SetRegister(check, NS_PLAIN, "title", f"Check: {title_of(replica, task_id)}"[:250]),
+        SetRegister(check, NS_PLAIN, "description", description),
+        SetRegister(check, NS_PLAIN, CHECKS, node_value(task_id)),
+        AddToSet(check, NS_PLAIN, "skills", VALIDATE),
+    ]
 
 
 # -- ending a delivery ----------------------------------------------------------------------------
@@ -372,8 +384,7 @@ def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:
         return False
-    own_check = worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(delivery.attempt).encode())
-    return check == own_check and ATTESTED in delivery.missing
+    return check == _check_id(task_id, delivery.attempt) and ATTESTED in delivery.missing
 
 
 async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
@@ -472,7 +483,7 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         result = task_state.result.value[1]
     is_pending = delivery is not None and not task_state.is_ended
     missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
-    long_result = node_of(result)
+    long_result, hold = node_of(result), delivery and delivery.hold
     return {
         **reference(replica, task_id),
         "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
@@ -483,4 +494,5 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         "files": document.get("files") or [],
         "result": result if isinstance(result, str) else None,
         "document": None if long_result is None else id_text(long_result),
+        "held": hold.reason if hold and hold.missing else None,
     }

@@ -11,6 +11,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name
+from mesh.features.policy.objections import objections_to
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
@@ -142,7 +143,9 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     fields, short = read_fields(replica, item), short_id(replica, item)
     if is_archived(replica.store, item):
         raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
-    if fields.register(*STATUS) not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
+    is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
+    status = "cancelled" if is_cancelled else fields.register(*STATUS)
+    if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
         if fields.register(NS_PLAIN, "not_before") is None:
             context.warn(f"{short} is already open")
         else:
@@ -215,6 +218,8 @@ def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
         text = None if obstacle is None else describe_obstacle(node.replica, obstacle)
         if obstacle and holder and obstacle.reason is WaitReason.CLAIMED:
             text = f"is claimed by {holder_name(context, holder)}"
+        if objections := "; ".join(found.reason for found in objections_to(context, task)):
+            text = f"returns to review before it lands: {objections}"
         stage = node.tasks.stage(task, node.now().wall_ms)
         yield {**reference(node.replica, task), "stage": stage, "why": text, "depth": depth}
         blockers = [blocker for blocker in (obstacle.on if obstacle else ()) if blocker not in seen]

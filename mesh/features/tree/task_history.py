@@ -14,8 +14,8 @@ from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.context import Context
+from mesh.worknode.delivery import QUESTION
 from mesh.worknode.reading import read_fields
-from mesh.worknode.task import QUESTION
 
 #: `show` adds up the usage of a subtree of at most this many items; `report` has no limit.
 SUMMED_WORKNODES_MAX: Final = 2_000

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs.landing_policy import POLICY_STEPS
 
 _PACKAGE: Final = "mesh.features.landing"
 _NAME_BYTES_MAX: Final = 256
@@ -401,4 +402,4 @@ _STEPS: Final = (
     ),
 )
 
-FAMILY: Final = Family("landing", "Git", (_DIFF, _LINK, *_STEPS))
+FAMILY: Final = Family("landing", "Git", (_DIFF, _LINK, *_STEPS, *POLICY_STEPS))

@@ -1,0 +1,148 @@
+"""
+What stops a delivery that has not been pushed: the rules that a lander passes before each push.
+
+A cancelled task has left the stage `landing`. A paused one stays in it, but is not offered to
+landers. A gate that the delivery has not passed, or the revocation of its deliverer, returns it to
+review by a *hold* (`mesh.worknode.delivery`), and so does a lander that wants a person to see it.
+
+Stopping is a race with the push. Work that was pushed all the same is still recorded.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.errors import Conflict
+from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, current_delivery
+from mesh.features.landing.records import Target, target_of
+from mesh.features.policy.objections import Objection, is_approved_by_person, objections_to
+from mesh.features.tasks.review import check_writes, release_delivery
+from mesh.operations.args import LandingHoldArgs
+from mesh.operations.context import Context
+from mesh.worknode.delivery import (
+    ATTESTED,
+    DELIVERED_ATTEMPTS,
+    HOLD,
+    REVIEWED,
+    Delivery,
+)
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import COMPLETED
+from mesh.worknode.text import from_json
+
+#: Files that a hold names, and the characters of each, so that it fits in one field.
+HELD_FILES_MAX: Final = 20
+_PATH_CHARACTERS_MAX: Final = 300
+
+
+class Held(TypedDict):
+    """Whether the delivery now waits for a person; false if one has already approved it."""
+
+    is_held: bool
+
+
+async def require_not_stopped(context: Context, task_id: WorknodeId) -> None:
+    """Raise Conflict if a delivery in the stage `landing` may not be pushed; hold it if need be."""
+    node = context.node
+    short, delivery = short_id(node.replica, task_id), current_delivery(node.replica, task_id)
+    if (suspension := node.tasks.suspension(task_id)) is not None:
+        raise Conflict(f"task {short} {suspension.why}", hint=f"see the cause: mesh why {short}")
+    if delivery is not None and (objections := list(objections_to(context, task_id))):
+        await _hold(context, task_id, delivery, objections, ())
+        raise Conflict(
+            f"task {short} is in review again: {objections[0].reason}",
+            hint=f"see what it needs: mesh review {short}",
+        )
+
+
+async def _hold(
+    context: Context,
+    task_id: WorknodeId,
+    delivery: Delivery,
+    objections: Sequence[Objection],
+    files: Sequence[str],
+) -> None:
+    """Return a delivery to review, and release the caller's claim so that a reviewer can end it."""
+    replica = context.node.replica
+    needs = sorted({name for objection in objections for name in objection.needs})
+    earlier = delivery.hold.keys if delivery.hold else ()
+    hold = {
+        "delivered": delivery.document,
+        "needs": needs,
+        "keys": [*earlier, *(objection.key for objection in objections)],
+        "reason": "; ".join(objection.reason for objection in objections),
+        "files": [path[:_PATH_CHARACTERS_MAX] for path in files[:HELD_FILES_MAX]],
+    }
+    writes: list[Write] = [SetRegister(task_id, NS_PLAIN, HOLD, from_json(hold))]
+    if ATTESTED in needs:
+        writes += check_writes(context, task_id, delivery.attempt)
+    holder = replica.store.task_state(task_id).holder
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        await release_delivery(context, task_id, *writes)
+    else:
+        await context.submit(writes)
+
+
+async def hold(context: Context, args: LandingHoldArgs) -> Held:
+    """Make a delivery wait for a person, unless one has approved it, or its `patch` if given."""
+    node = context.node
+    task_id = resolve(node.replica, args["node"])
+    delivery = current_delivery(node.replica, task_id)
+    if (
+        delivery is None
+        or node.tasks.stage(task_id, node.now().wall_ms) is not Stage.LANDING
+        or args["commit"] not in {None, delivery.document.get("commit")}
+    ):
+        raise not_landing(context, task_id)
+    record, key = node.replica.store.worknodes[task_id], f"patch {args['patch'] or 'as delivered'}"
+    if is_approved_by_person(record, delivery, after=args["patch"] and key):
+        return {"is_held": False}
+    objection = Objection(key, (REVIEWED,), args["reason"])
+    await _hold(context, task_id, delivery, [objection], args["files"])
+    return {"is_held": True}
+
+
+async def admit_pushed(context: Context, task_id: WorknodeId) -> Target:
+    """
+    Prepare to record that a delivery is on its target, and return the target.
+
+    If the delivery has been stopped, the caller must have claimed it for landing before that.
+    Raises Conflict otherwise.
+    """
+    node, replica = context.node, context.node.replica
+    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+    state = replica.store.task_state(task_id)
+    if target is None or delivery is None or state.status == COMPLETED:
+        raise not_landing(context, task_id)
+    if node.tasks.stage(task_id, node.now().wall_ms) is Stage.LANDING:
+        return target
+    has_claimed = any(
+        author == node.node_key and claim.hlc > delivery.hlc
+        for (author, _), claim in state.claims.items()
+    )
+    if not has_claimed or delivery.missing_as_delivered:
+        raise not_landing(context, task_id)
+    if state.is_ended:
+        # An ended task cannot be claimed. Delivering it again leaves the cancellation standing.
+        await context.submit(
+            [
+                SetRegister(task_id, *STATUS, "in_progress"),
+                AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, delivery.attempt),
+            ]
+        )
+    return target
+
+
+def not_landing(context: Context, task_id: WorknodeId) -> Conflict:
+    short = short_id(context.node.replica, task_id)
+    return Conflict(
+        f"task {short} is not waiting to be merged",
+        hint=f"check its current state: mesh show {short}",
+    )

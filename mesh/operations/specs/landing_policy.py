@@ -1,0 +1,46 @@
+"""The steps of a lander that decide whether a delivery may be pushed."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import Argument, Operation
+
+_PACKAGE: Final = "mesh.features.landing"
+
+POLICY_STEPS: Final = (
+    Operation(
+        "landing_hold",
+        f"{_PACKAGE}.stops:hold",
+        (
+            Argument("node", required=True, place="TASK", help="The task's id, id prefix or path."),
+            Argument("commit", bytes_max=256, help="Refuse unless this is the delivered commit."),
+            Argument("reason", required=True, bytes_max=2_000, help="Why a person must see it."),
+            Argument("files", "texts", default=(), help="The files that the person should read."),
+            Argument(
+                "patch",
+                bytes_max=256,
+                help="An id of what would land. Only an approval after a hold for it counts.",
+            ),
+        ),
+        "Return a delivery to review, unless a person has already approved it.",
+        answer="`is_held`",
+        effect="write",
+        needs="WRITE",
+        errors=((4, "it is not waiting to be merged"), (6, "permission denied")),
+        is_command=False,
+    ),
+    Operation(
+        "landing_sync",
+        f"{_PACKAGE}.catch_up:sync",
+        (
+            Argument(
+                "timeout", "number", default=3, least=0, most=60, help="Give up after this long."
+            ),
+        ),
+        "Try to receive the latest writes of the peers before a push.",
+        answer="`peers`: the number of peers that were found equal",
+        effect="read",
+        is_command=False,
+    ),
+)
