@@ -91,7 +91,7 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     # A single plain attempt is already described by "held by" or "done by".
     is_plain = len(attempts) == 1 and attempts[0]["outcome"] in {"running", "done"}
     if attempts and not (is_plain and attempts[0]["agent"] is None):
-        lines += ["  attempts", *(line for attempt in attempts for line in _attempt_lines(attempt))]
+        lines += ["  runs", *(line for attempt in attempts for line in _attempt_lines(attempt))]
     usage = item.get("usage")
     if usage and usage["runs"] and not (is_plain and usage["tokens"] is usage["cost_usd"] is None):
         lines.append(f"  usage     {usage_line(usage)}")
@@ -102,11 +102,15 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
 
 
 def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
-    head = f"{attempt['attempt']}. {attempt['outcome']:<9} {attempt['started'][:19]}Z"
+    # Older nodes do not send `run`.
+    run = attempt.get("run", attempt["attempt"])
+    head = f"{run}. {attempt['outcome']:<9} {attempt['started'][:19]}Z"
     amounts = "" if attempt["outcome"] == "running" else f"  {_amounts(attempt['usage'])}"
     lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
+    if run != attempt["attempt"]:
+        lines[0] += f"  (logs: --attempt {attempt['attempt']})"
     if attempt["agent"] and attempt["agent_session"]:
         lines.append(
             f"       {one_line(attempt['agent'])} session {one_line(attempt['agent_session'])}"

@@ -10,8 +10,10 @@ from enum import StrEnum
 from typing import Final
 
 from capability.ops import OP_RELEASE
+from crdt.cells import dot_entry
 from crdt.hlc import milliseconds
 from mesh.worknode.record import Worknode
+from mesh.worknode.review_claims import review_claims
 from mesh.worknode.task_state import ALTERNATE, COMPLETED, LOST, TAKEN_OVER, Step, TaskState
 
 #: A claim that lost a race and was released this soon never started its work. A guess: workers wait
@@ -31,17 +33,35 @@ def duplication(record: Worknode, task_state: TaskState) -> Duplication | None:
     """
     Return the evidence that two agents worked on a task at once; None if there is none.
 
-    An ordinary retry after a failure is not duplicated work.
+    An ordinary retry after a failure is not duplicated work, and neither is anything that
+    reviewers and landers do.
     """
-    outcomes = task_state.outcomes
-    if ALTERNATE in outcomes.values():
+    outcomes, reviews = task_state.outcomes, review_claims(record, task_state)
+    if any(outcomes[result.at] == ALTERNATE for result in distinct_alternates(record, task_state)):
         return Duplication.FINISHED_TWICE
-    for claim in task_state.claims.values():
+    runs = [claim for claim in task_state.claims.values() if claim.at not in reviews]
+    for claim in runs:
         is_winner = task_state.result is not None and claim.attempt == task_state.result.attempt
         has_lost = outcomes[claim.at] == LOST or (outcomes[claim.at] == COMPLETED and not is_winner)
         if has_lost and claim.at not in task_state.late and _lasted_ms(record, claim) > _RACE_MS:
             return Duplication.CLAIMED_TWICE
-    return Duplication.TAKEN_OVER if TAKEN_OVER in outcomes.values() else None
+    is_taken_over = any(outcomes[claim.at] == TAKEN_OVER for claim in runs)
+    return Duplication.TAKEN_OVER if is_taken_over else None
+
+
+def distinct_alternates(record: Worknode, task_state: TaskState) -> list[Step]:
+    """Return a task's alternate results, except where two landers accepted the same delivery."""
+    if not task_state.alternates:
+        return []
+    reviews = review_claims(record, task_state)
+
+    def run_of(result: Step) -> Step:
+        claim = task_state.claims[task_state.order(dot_entry(result.at))[0], result.attempt]
+        return reviews.get(claim.at, claim)
+
+    winner = task_state.result and run_of(task_state.result)
+    is_reviewed = winner in reviews.values()
+    return [one for one in task_state.alternates if not (is_reviewed and run_of(one) == winner)]
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:

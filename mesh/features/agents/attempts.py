@@ -5,15 +5,17 @@ from __future__ import annotations
 from typing import Final, Literal, TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import OP_RESULT
+from capability.ops import NS_WORK, OP_RESULT
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.questions import Question
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.worknode import task_state
+from mesh.worknode.reading import log
+from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.task_state import TaskState, is_ok
-from mesh.worknode.text import iso
+from mesh.worknode.text import iso, to_json
 
 #: A task that was claimed more often lists only its latest attempts.
 ATTEMPTS_LISTED_MAX: Final = 50
@@ -24,6 +26,7 @@ AttemptOutcome = Literal[
     "done",
     "duplicate",
     "rejected",
+    "returned",
     "failed",
     "asked",
     "released",
@@ -44,18 +47,19 @@ class Attempt(TypedDict):
     """
     One attempt at a task: who claimed it, when, how it ended and what resources it used.
 
-    Attempt numbers can have gaps, because claims to review or merge the work take numbers too.
-
     Attributes:
+        attempt: The claim's number. There are gaps, since reviewers and landers claim too.
+        run: The number that people see, which counts only the runs of agents.
         outcome: `delivered` means submitted and awaiting review or merge, and `rejected` that one
             of those failed; `duplicate` finished after another attempt's result; `lost` was taken
-            over or lost a race for the claim; `released` and `asked` (stopped to ask a question)
-            ended without using one of the task's retries.
+            over or lost a race for the claim; `released`, `asked` (stopped to ask a question) and
+            `returned` (by a lander, as after a conflict) used none of the task's retries.
         reason: The failure reason, the question, or the first line of the result.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
     """
 
     attempt: int
+    run: int
     by: str
     node_id: str
     started: str
@@ -77,8 +81,13 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     replica = context.node.replica
     state = replica.store.task_state(task_id)
     questions_by_attempt = {question["attempt"]: question["text"] for question in questions}
+    returns = {
+        stored["attempt"]: str(stored.get("reason"))
+        for _, _, value in log(replica, task_id, NS_WORK, RETURNS)
+        if isinstance(stored := to_json(value), dict) and type(stored.get("attempt")) is int
+    }
     attempts: list[Attempt] = []
-    for run in runs_of(replica, task_id)[-ATTEMPTS_LISTED_MAX:]:
+    for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
         claim, author = run.claim, replica.author_of(run.claim.at)
         outcome, reason = _outcome(state, run), None
         if run.result is not None:
@@ -87,9 +96,12 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
             reason = result_summary(replica, run.end)
         elif outcome == "released" and claim.attempt in questions_by_attempt:
             outcome, reason = "asked", questions_by_attempt[claim.attempt]
+        elif outcome == "delivered" and claim.attempt in returns:
+            outcome, reason = "returned", returns[claim.attempt]
         attempts.append(
             {
                 "attempt": claim.attempt,
+                "run": number,
                 "by": holder_name(context, claim),
                 "node_id": author.hex(),
                 "started": iso(milliseconds(claim.hlc)),

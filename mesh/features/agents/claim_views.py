@@ -14,6 +14,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
 from mesh.worknode.delivery import Delivery, delivery_of
+from mesh.worknode.duplicates import distinct_alternates
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
 from mesh.worknode.reading import read_fields
@@ -184,6 +185,8 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Describe a task for output, with its current claim (or the caller's last) and its results."""
     replica = context.node.replica
     state = replica.store.task_state(task_id)
+    record = replica.store.worknodes.get(task_id)
+    alternates = [] if record is None else distinct_alternates(record, state)
 
     def result_view(result: Step) -> ResultView:
         claim = claim_for_result(replica, task_id, result)
@@ -201,7 +204,7 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
         **context.response(task_id),
         "claim": claim_view(context, task_id, Caller.of(context)),
         "result": result_view(state.result) if state.result is not None else None,
-        "alternates": [result_view(result) for result in state.alternates],
+        "alternates": [result_view(result) for result in alternates],
     }
 
 

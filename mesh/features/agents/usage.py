@@ -8,25 +8,23 @@ the node that made a claim can report on it.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_PLAIN, NS_WORK, OP_CLAIM, OP_RESULT
-from crdt.cells import SET
-from crdt.classes import define, field
+from capability.ops import NS_WORK, OP_CLAIM, OP_RESULT
+from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import checked_task
-from mesh.worknode.reading import log, read_fields
-from mesh.worknode.task_state import FREE, LOST, Step, TaskState, is_ok, is_status_change, sort_key
+from mesh.worknode.reading import log
+from mesh.worknode.review_claims import USAGE, delivering_claims, review_claims
+from mesh.worknode.task_state import LOST, Step, TaskState, is_ok, sort_key
 from mesh.worknode.text import from_json, to_json
 
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
 MICROS_PER_USD: Final = 1_000_000
-_LOG: Final = "_usage"
 _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros", "run_ms")
 _LABELS: Final = ("agent", "agent_session", "model")
 
@@ -179,13 +177,26 @@ def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []
-    delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    replay = _Replay(
-        replica, TaskState(replica.store.order), reports_of(replica, task_id), delivered
-    )
+    final, reports = replica.store.task_state(task_id), reports_of(replica, task_id)
+    delivered, reviews = delivering_claims(record, final), review_claims(record, final)
+    # When each run ended is not stored, so the task is replayed.
+    state, runs = TaskState(replica.store.order), dict[Step, Run]()
     for step in sorted(record.steps, key=lambda step: sort_key(step, replica.store.order)):
-        replay.apply(step)
-    return list(replay.runs.values())
+        holder, key = state.holder, (replica.author_of(step.at), step.attempt)
+        state.apply(step)
+        claim = state.claims.get(key)
+        if step.code == OP_CLAIM and claim is step and step.at not in reviews:
+            runs[step] = Run(step, reports.get(key) or Reported(), is_delivered=step in delivered)
+        elif step.code == OP_RESULT and claim is not None:
+            if claim in runs and is_ok(step):
+                runs[claim].end = runs[claim].result = step
+            elif claim.at in reviews:
+                judged = runs[reviews[claim.at]]
+                if judged.result is None or state.result is step:
+                    judged.result = step
+        if holder is not None and holder is not state.holder and holder in runs:
+            runs[holder].end = step
+    return list(runs.values())
 
 
 def counted_runs(replica: Replica, task_id: WorknodeId) -> list[Run]:
@@ -220,48 +231,10 @@ def took_s(replica: Replica, task: WorknodeId) -> int | None:
     return next((round(run.duration_ms / 1_000) for run in winners), None)
 
 
-@define
-class _Replay:
-    """Replays a task's claims and results to find when each attempt ended, which is not stored."""
-
-    replica: Replica
-    state: TaskState
-    reports: Mapping[tuple[NodeKey, int], Reported]
-    delivered: Container[object]
-    runs: dict[tuple[NodeKey, int], Run] = field(factory=dict)
-    #: While a delivery awaits its verdict, further claims are those of reviewers and landers.
-    under_review: Run | None = None
-
-    def apply(self, step: Step) -> None:
-        holder, key = self.state.holder, self._key(step)
-        self.state.apply(step)
-        if step.code == OP_CLAIM and key in self.state.claims:
-            if self.under_review is None or step.attempt in self.delivered or key in self.reports:
-                self.runs[key] = Run(step, self.reports.get(key) or Reported())
-        elif step.code == OP_RESULT:
-            self._result(step, self.runs.get(key))
-        elif is_status_change(step) and (step.value or "") in FREE:
-            self.under_review = None
-        if holder and holder is not self.state.holder and (run := self.runs.get(self._key(holder))):
-            run.end = step
-            if holder.attempt in self.delivered:
-                run.is_delivered, self.under_review = True, run
-
-    def _result(self, step: Step, own: Run | None) -> None:
-        if own is not None and is_ok(step):
-            own.end = own.result = step
-        elif own is None and self.under_review is not None:
-            self.under_review.result = step
-        self.under_review = None
-
-    def _key(self, step: Step) -> tuple[NodeKey, int]:
-        return self.replica.author_of(step.at), step.attempt
-
-
 def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int], Reported]:
     """Return the token and cost usage reported on a task, by reporting node and attempt number."""
     merged: dict[tuple[NodeKey, int], Reported] = {}
-    for hlc, author, value in log(replica, task_id, NS_WORK, _LOG):
+    for hlc, author, value in log(replica, task_id, NS_WORK, USAGE):
         report = to_json(value)
         if isinstance(report, dict) and type(attempt := report.get("attempt")) is int:
             reported = merged.setdefault((author, attempt), Reported())
@@ -277,7 +250,7 @@ def report_write(task_id: WorknodeId, attempt: int, report: Mapping[str, object]
     The keys of *report* are attribute names of `Reported`; values of None are omitted.
     """
     values = {name: value for name, value in report.items() if value is not None}
-    return Append(task_id, NS_WORK, _LOG, from_json({**values, "attempt": attempt}))
+    return Append(task_id, NS_WORK, USAGE, from_json({**values, "attempt": attempt}))
 
 
 def total_usage(runs: Iterable[Run]) -> Usage:

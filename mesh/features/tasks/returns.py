@@ -18,10 +18,10 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import log
+from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json, from_json, iso, to_json
 
-_LOG: Final = "_returns"
 CONFLICT: Final = "conflict"
 #: Returns of each cause that use no attempt. Guesses: a task that takes its turn seldom conflicts
 #: twice. Review rounds end with a question to a person.
@@ -63,7 +63,7 @@ def returns_of(replica: Replica, task_id: WorknodeId) -> list[Return]:
             "behind": _texts(stored.get("behind")),
             "at": iso(milliseconds(hlc)),
         }
-        for hlc, _, value in log(replica, task_id, NS_WORK, _LOG)
+        for hlc, _, value in log(replica, task_id, NS_WORK, RETURNS)
         if isinstance(stored := to_json(value), dict) and type(stored.get("attempt")) is int
     ]
 
@@ -97,7 +97,7 @@ def return_write(
         "is_free": free,
         "behind": _rivals(context, task_id, files) if cause == CONFLICT else [],
     }
-    return Append(task_id, NS_WORK, _LOG, from_json(stored))
+    return Append(task_id, NS_WORK, RETURNS, from_json(stored))
 
 
 def _rivals(context: Context, task_id: WorknodeId, files: Sequence[str]) -> list[str]:

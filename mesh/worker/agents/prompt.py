@@ -85,7 +85,10 @@ def render(
         for parent in brief.get("parents", ())
     )
     failures = (
-        _item(f"Attempt {attempt['attempt']} {_FAILURES[attempt['outcome']]}", attempt["reason"])
+        _item(
+            f"Attempt {attempt.get('run', attempt['attempt'])} {_FAILURES[attempt['outcome']]}",
+            attempt["reason"],
+        )
         for attempt in brief.get("attempts", ())
         if attempt["outcome"] in _FAILURES
     )

@@ -14,8 +14,9 @@ const OUTCOMES = {
   running: ['is running', 'running'],
   delivered: ['was delivered', 'review'],
   done: ['succeeded', 'done'],
-  duplicate: ['duplicated another attempt', 'cancelled'],
+  duplicate: ['duplicated another run', 'cancelled'],
   rejected: ['was sent back', 'failed'],
+  returned: ['was returned, which used no attempt', 'paused'],
   failed: ['failed', 'failed'],
   asked: ['stopped to ask', 'paused'],
   released: ['was released', 'cancelled'],
@@ -39,13 +40,13 @@ export function timeline({ created, attempts = [], fields }) {
 const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, symbol,
   h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
 
-function attempt({ attempt: number, node_id: machine, by, started, ended, outcome, reason, usage, agent, model }) {
+function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, reason, usage, agent, model }) {
   const [text, stage] = OUTCOMES[outcome] ?? [outcome, 'cancelled'];
   const facts = [by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
     usage.cost_usd != null && money(usage.cost_usd)].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
-    [h('b', {}, `Attempt ${number}`), ` ${text}`], ended ?? started,
-    h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of attempt ${number}` }, 'Log')),
+    [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,
+    h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of run ${run}` }, 'Log')),
     reason && outcome !== 'asked' && outcome !== 'done' && h('div.bubble', {}, reason.startsWith('Rejected by') ? markdown(reason) : output(reason)));
 }
 
