@@ -667,6 +667,7 @@ class LogsArgs(TypedDict):
     lines: int
     follow: bool
     attempt: int | None
+    transcript: bool
     after: int | None
 
 
@@ -964,6 +965,7 @@ class TaskLogArgs(TypedDict):
     attempt: int | None
     after: int | None
     lines: int
+    transcript: bool
 
 
 class TellArgs(TypedDict):

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, TypedDict, cast
+from typing import Final, NotRequired, TypedDict, cast
 
 import trio
 
@@ -21,8 +21,9 @@ from mesh.core.errors import NotFound, Unavailable, Unknown
 from mesh.core.inputs import ReadRemote
 from mesh.features.files.fetch import ensure_local
 from mesh.features.files.storage import FileStorage
+from mesh.features.files.transcript import Entry, entries_of, text_of
 from mesh.node.file_subjects import LogState, log_state_subject, log_subject, parse_log_state
-from mesh.operations.args import TaskLogArgs
+from mesh.operations.args import LogsArgs, TaskLogArgs
 from mesh.operations.context import Context
 from mesh.storage import attempt_logs
 from mesh.transfer.messages import FEATURE_FILES
@@ -35,6 +36,8 @@ from mesh.worknode.text import id_text
 OUTPUT_BYTES_MAX: Final = 256 * 1024
 #: The latest runs that are searched for a log.
 RUNS_MAX: Final = 10
+#: A transcript leaves out an event that does not fit into one response, as with an image.
+_TOO_LARGE: Final = "an event is too large to show; the raw log has it"
 
 
 class LogChunk(TypedDict):
@@ -42,12 +45,14 @@ class LogChunk(TypedDict):
     A piece of the output of a supervised process, or of run number `attempt` of a task.
 
     `place` is the byte offset from which to continue, and `over` is true when no more will follow.
+    Only a transcript has `entries`.
     """
 
     text: str
     place: int
     over: bool
     attempt: int | None
+    entries: NotRequired[list[Entry]]
 
 
 @frozen
@@ -82,11 +87,7 @@ class LogSource:
         start = max(0, self.size - OUTPUT_BYTES_MAX) if after is None else after
         if start > self.size:
             start = 0  # A process's log is truncated when it is full.
-        data, length = b"", min(self.size - start, OUTPUT_BYTES_MAX)
-        while len(data) < length and (
-            more := await self.read(start + len(data), length - len(data))
-        ):
-            data += more
+        data = await self._read_from(start)
         if start + len(data) < self.size:
             data = data[: data.rfind(b"\n") + 1] or data
         text, offset = data.decode(errors="replace"), start + len(data)
@@ -95,15 +96,47 @@ class LogSource:
         is_over = self.is_over and offset >= self.size
         return {"text": text, "place": offset, "over": is_over, "attempt": None}
 
+    async def transcript(self, after: int | None, lines: int) -> LogChunk:
+        """Like `chunk`, but read a coding agent's events, and never split one."""
+        start = after or 0
+        if after is None and self.size > OUTPUT_BYTES_MAX:
+            start = await self._end_of_line(self.size - OUTPUT_BYTES_MAX)
+        data = await self._read_from(start)
+        head, newline, rest = data.rpartition(b"\n")
+        is_whole = self.is_over and start + len(data) >= self.size
+        is_event = rest.startswith(b"{") and not is_whole
+        if is_event and len(rest) == OUTPUT_BYTES_MAX:
+            entries = [Entry(kind="note", text=_TOO_LARGE)]
+            offset = await self._end_of_line(start + len(rest))
+        else:
+            if is_event or (newline and start + len(data) < self.size):
+                data = head + newline
+            entries, offset = entries_of(data.decode(errors="replace")), start + len(data)
+        if after is None:
+            entries = entries[-lines:]
+        text, is_over = text_of(entries), self.is_over and offset >= self.size
+        return {"text": text, "place": offset, "over": is_over, "attempt": None, "entries": entries}
+
+    async def _read_from(self, start: int) -> bytes:
+        data, length = b"", min(self.size - start, OUTPUT_BYTES_MAX)
+        while len(data) < length and (
+            more := await self.read(start + len(data), length - len(data))
+        ):
+            data += more
+        return data
+
+    async def _end_of_line(self, offset: int) -> int:
+        while (data := await self._read_from(offset)) and b"\n" not in data:
+            offset += len(data)
+        return offset + data.find(b"\n") + 1
+
 
 async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:
     task = resolve(context.node.replica, args["node"])
-    return await read_log(context, task, args["attempt"], args["after"], args["lines"])
+    return await read_log(context, task, args)
 
 
-async def read_log(
-    context: Context, task: WorknodeId, attempt: int | None, after: int | None, lines: int
-) -> LogChunk:
+async def read_log(context: Context, task: WorknodeId, args: TaskLogArgs | LogsArgs) -> LogChunk:
     """
     Read the output of one run (attempt) of a task; by default, the latest with a log.
 
@@ -111,7 +144,7 @@ async def read_log(
         NotFound: There is no such log, or it was deleted or has expired.
         Unavailable: No node that has the log is reachable.
     """
-    node = context.node
+    node, attempt = context.node, args["attempt"]
     attached = logs_of(node.replica.store, task)
     local = attempt_logs.attempts_of(node.home.path, id_text(task))
     runs = {
@@ -125,7 +158,8 @@ async def read_log(
         try:
             source = await _open(context, task, author, number, attached.get((author, number)))
             if source is not None:
-                chunk = await source.chunk(after, lines)
+                read = source.transcript if args["transcript"] else source.chunk
+                chunk = await read(args["after"], args["lines"])
                 if failure is not None:
                     context.warn(f"showing attempt {number}: {failure.message}")
                 return {**chunk, "attempt": number}

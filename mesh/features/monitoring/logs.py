@@ -17,9 +17,11 @@ async def logs(context: Context, args: LogsArgs) -> LogChunk:
     """Read the last lines of a process's or task's output, or continue from byte `after`."""
     name = args["name"]
     if not is_process(context, name) and (task := _task_named(context, name)) is not None:
-        return await read_log(context, task, args["attempt"], args["after"], args["lines"])
+        return await read_log(context, task, args)
     path, is_over = output_of(context, name)
-    return await LogSource.of_file(path, is_over=is_over).chunk(args["after"], args["lines"])
+    source = LogSource.of_file(path, is_over=is_over)
+    read = source.transcript if args["transcript"] else source.chunk
+    return await read(args["after"], args["lines"])
 
 
 def _task_named(context: Context, name: str) -> WorknodeId | None:

@@ -149,6 +149,13 @@ FAMILY: Final = Family(
                     help="The number of the task's attempt. Default: the latest.",
                 ),
                 Argument(
+                    "transcript",
+                    "flag",
+                    default=False,
+                    help="Show a coding agent's events as messages, tool calls and results. "
+                    "--lines then counts these.",
+                ),
+                Argument(
                     "after",
                     "int",
                     least=0,
@@ -160,7 +167,7 @@ FAMILY: Final = Family(
             help="Show the output of a task or of a supervised program.",
             text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",
-            answer="`text, place, over, attempt`",
+            answer="`text, place, over, attempt`; a transcript also has `entries`",
             errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
         ),
         Operation(

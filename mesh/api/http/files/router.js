@@ -27,7 +27,7 @@ export function to(changes, base = route()) {
   return `#/${view}${query.size ? `?${query}` : ''}`;
 }
 
-export const toTask = (task, tab = null) => to({ task, tab, attempt: null });
+export const toTask = (task, tab = null) => to({ task, tab, attempt: null, log: null });
 
 export function start(renderer) {
   render = renderer;

@@ -18,7 +18,7 @@ const SAVED_MAX = 30;
 const PROJECTS_MAX = 20;
 
 const savedViews = () => JSON.parse(localStorage.getItem(SAVED_KEY) ?? '[]');
-const currentView = () => to({ task: null, tab: null, attempt: null, more: null, limit: null });
+const currentView = () => to({ task: null, tab: null, attempt: null, log: null, more: null, limit: null });
 
 export function drawSidebar({ view, under }) {
   const root = background('root', 'show', { node: '/', answer: 'short' });

@@ -25,7 +25,7 @@ const SHOWN_ELSEWHERE = new Set([...MERGED_FIELDS, 'title', 'status', 'priority'
   'labels', 'delivered', 'attested', 'reviewed']);
 let shownId;
 
-export async function showTask({ task: node, tab, attempt }) {
+export async function showTask({ task: node, tab, attempt, log }) {
   if (sheet.dataset.form) return;
   if (!node) {
     closeSheet();
@@ -58,7 +58,7 @@ export async function showTask({ task: node, tab, attempt }) {
     h('div.main', {},
       h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
       decision(task, reviews.find(({ id }) => id === task.id)),
-      tabs(task, files, tab, attempt)),
+      tabs(task, files, tab, attempt, log)),
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
       related('Blocks', neededBy),
@@ -111,13 +111,13 @@ function decision(task, review) {
       [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
 
-function tabs(task, files, chosen, attempt) {
+function tabs(task, files, chosen, attempt, form) {
   const attached = files.filter(isAttachment);
   const hasChanges = task.fields.delivered?.commit || files.some(isEvidence);
   const panes = Object.entries({
     activity: ['Activity', () => activity(task)],
     changes: hasChanges && ['Changes', () => changes(task, files)],
-    log: task.stage && ['Log', () => logView(task, attempt)],
+    log: task.stage && ['Log', () => logView(task, attempt, form)],
     files: task.stage && [['Files', attached.length > 0 && count(attached.length)], () => attachments(task, attached)],
     history: ['History', () => history(task)],
   }).filter(([, pane]) => pane);
@@ -164,7 +164,7 @@ function properties(task) {
     ['Labels', fields.labels && h('span.tags', {}, [fields.labels].flat().map(plain).map(label))],
     ['Claimed by', isHeld && [claim.name, ' ', time(claim.since),
       claim.lease === 'silent' ? h('p.warn', {}, 'Unresponsive; others may take over') : claim.away && h('p.warn', {}, 'Offline')]],
-    ['Attempts', usage?.runs > 0 && usage.runs.toLocaleString()],
+    ['Runs', usage?.runs > 0 && usage.runs.toLocaleString()],
     ['Time', usage?.seconds > 0 && duration(usage.seconds)],
     ['Cost', usage?.cost_usd != null && money(usage.cost_usd)],
     ['Tokens', usage?.tokens != null && compact(usage.tokens)],
