@@ -24,6 +24,7 @@ from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
 from mesh.storage.worker_registry import registrations
+from mesh.worker.agents.driver import PROFILES
 from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
@@ -114,11 +115,12 @@ def work(
     connection = connect(app)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
+    if agents.agent not in PROFILES:
+        words = options.with_absolute_script(words)
     if agents.agent:
         driver: Driver = agents.driver(app, words, model)
     else:
-        argv = options.with_absolute_script(words)
-        driver = PlainDriver(argv, {"checks": True} if is_validator else {}, agents.stall_s)
+        driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
     workspace, landing = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}

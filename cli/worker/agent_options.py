@@ -14,9 +14,10 @@ from attrs import fields_dict, frozen
 
 from cli.app import App
 from cli.coding_agents.mesh_command import mesh_command
+from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
-from mesh.worker.agents.driver import PROFILES, AgentDriver
+from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.programs import find_program
@@ -30,8 +31,9 @@ _Command = TypeVar("_Command", bound=Callable[..., Any])
 _OPTIONS: Final = (
     click.option(
         "--agent",
-        type=click.Choice(list(PROFILES)),
-        help="Run this coding agent for each task. Arguments after -- are passed to it.",
+        type=click.Choice(list(AGENTS)),
+        help="Run this coding agent for each task. Arguments after -- are passed to it; for "
+        "`custom` they are its command, which reads the prompt and prints its answer.",
     ),
     click.option(
         "--model",
@@ -43,6 +45,13 @@ _OPTIONS: Final = (
         type=click.Path(path_type=Path),
         metavar="FILE",
         help=f"Build the agent's prompt from this template. Default: {TEMPLATE_PATH}, if any.",
+    ),
+    click.option(
+        "--require-verdict/--no-require-verdict",
+        cls=RepositoryOption,
+        default=False,
+        help="Fail an attempt whose agent gives no verdict even when asked, instead of flagging "
+        "it.",
     ),
     click.option(
         "--stall",
@@ -72,6 +81,7 @@ class AgentOptions:
     agent: str | None
     model: str | None
     prompt: Path | None
+    require_verdict: bool
     stall: str | None
     dry_run: bool
 
@@ -92,7 +102,7 @@ class AgentOptions:
 
         Also warn if a known coding agent is run as a plain command, without --agent.
         """
-        if self.agent is not None:
+        if self.agent in PROFILES:
             if arguments and Path(arguments[0]).name in PROFILES:
                 raise UsageError(
                     f"--agent {self.agent} already names the program",
@@ -101,6 +111,15 @@ class AgentOptions:
             if not self.dry_run:
                 find_program(self.agent)
             return
+        if self.agent is not None:
+            if not arguments:
+                raise UsageError(
+                    f"--agent {self.agent} needs the agent's command",
+                    hint=f"add it: mesh work --agent {self.agent} -- COMMAND",
+                )
+            if not self.dry_run:
+                find_program(arguments[0])
+            return
         if not arguments:
             raise UsageError(
                 "no command was given to run for each task", hint="add --agent NAME, or -- COMMAND"
@@ -108,7 +127,7 @@ class AgentOptions:
         if self.model or self.prompt or self.dry_run:
             raise UsageError(
                 "--model, --prompt and --dry-run need --agent",
-                hint=f"add --agent {'|'.join(PROFILES)}",
+                hint=f"add --agent {'|'.join(AGENTS)}",
             )
         find_program(arguments[0])
         if (name := Path(arguments[0]).name) in PROFILES:
@@ -121,11 +140,12 @@ class AgentOptions:
     def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
         """Return the `AgentDriver` that runs the chosen coding agent with extra *arguments*."""
         assert self.agent is not None
-        launch = Launch(self.model or role_model, (*shlex.split(mesh_command(app)), "mcp"))
+        server = (*shlex.split(mesh_command(app)), "mcp")
+        launch = Launch(self.model or role_model, server, arguments=tuple(arguments))
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True}
         return AgentDriver(
-            PROFILES[self.agent], launch, template, tuple(arguments), self.stall_s, task_filter
+            AGENTS[self.agent], launch, template, self.stall_s, self.require_verdict, task_filter
         )
 
 

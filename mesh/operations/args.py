@@ -1079,6 +1079,8 @@ class UsageRecordArgs(TypedDict):
     agent: str | None
     agent_session: str | None
     model: str | None
+    no_verdict: bool
+    partial: bool
     attempt: int | None
 
 

@@ -96,7 +96,7 @@ class Attempt:
     @property
     def was_cut_short(self) -> bool:
         """
-        Whether the task's command was killed or ran out of quota midway, and so failed.
+        Whether the task's command was killed or lost its model midway, and so failed.
 
         Its side effects are then unknown.
         """
@@ -104,7 +104,9 @@ class Attempt:
         if self._exit is None or self.claim is not ClaimState.HELD or report.fault is Fault.LOGIN:
             return False
         return report.outcome in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED} and (
-            self.must_terminate or self._was_signalled or report.fault is Fault.QUOTA
+            self.must_terminate
+            or self._was_signalled
+            or report.fault in {Fault.QUOTA, Fault.CAPACITY}
         )
 
     def handle(self, event: Event, now_s: float) -> None:

@@ -16,9 +16,10 @@ from mesh.worker.protocols import Assignment, Checkout, Command, Outcome, Report
 LATER: Final = 75
 #: The result is the end of standard output, up to this size.
 OUTPUT_BYTES_MAX: Final = 4_000_000
-#: The end of standard error that is kept for a failure's reason.
-_ERROR_BYTES_MAX: Final = 4_096
-_REASON_CHARACTERS_MAX: Final = 950
+#: The end of each output stream that is kept for a failure's reason.
+_END_BYTES_MAX: Final = 4_096
+#: Of the output in a reason. With its label, it stays within what a task stores.
+REASON_CHARACTERS_MAX: Final = 930
 _FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
 
 
@@ -52,6 +53,27 @@ def _without_first_word(text: str) -> str:
 
 
 @define
+class OutputEnds:
+    """The ends of a command's two output streams, as the reason for its failure."""
+
+    _stdout: Tail = field(factory=lambda: Tail(_END_BYTES_MAX))
+    _stderr: Tail = field(factory=lambda: Tail(_END_BYTES_MAX))
+
+    def add(self, stream: Stream, text: str) -> None:
+        (self._stdout if stream == "stdout" else self._stderr).add(text)
+
+    def text(self) -> str:
+        """Return standard output, then standard error. Each may use the room left by the other."""
+        output, errors = self._stdout.text().strip(), self._stderr.text().strip()
+        errors = _end(errors, max(REASON_CHARACTERS_MAX // 2, REASON_CHARACTERS_MAX - len(output)))
+        return f"{_end(output, REASON_CHARACTERS_MAX - len(errors))}\n{errors}".strip()
+
+
+def _end(text: str, size: int) -> str:
+    return text if len(text) <= size else _without_first_word(text[len(text) - size :])
+
+
+@define
 class PlainRun:
     """
     One run of an ordinary command for a task, whose exit code decides the task's outcome.
@@ -61,10 +83,12 @@ class PlainRun:
 
     command: Command
     _stdout: Tail = field(factory=lambda: Tail(OUTPUT_BYTES_MAX))
-    _stderr: Tail = field(factory=lambda: Tail(_ERROR_BYTES_MAX))
+    _ends: OutputEnds = field(factory=OutputEnds)
 
     def feed(self, stream: Stream, text: str) -> None:
-        (self._stdout if stream == "stdout" else self._stderr).add(text)
+        self._ends.add(stream, text)
+        if stream == "stdout":
+            self._stdout.add(text)
 
     def follow_up(self, exit_code: int) -> Command | None:  # noqa: ARG002
         return None
@@ -74,9 +98,7 @@ class PlainRun:
             return Report(Outcome.DONE, self._stdout.text())
         if exit_code == LATER:
             return Report(Outcome.DEFERRED)
-        output = self._stderr.text().strip() or self._stdout.text().strip()
-        if len(output) > _REASON_CHARACTERS_MAX:
-            output = _without_first_word(output[-_REASON_CHARACTERS_MAX:])
+        output = self._ends.text()
         reason = f"exit code {exit_code}" + (f": {output}" if output else "")
         return Report(Outcome.TASK_FAILED, reason)
 

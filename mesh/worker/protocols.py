@@ -51,13 +51,17 @@ class Outcome(Enum):
 
 class Fault(Enum):
     """
-    A coding agent problem that is not the task's fault: an exhausted quota or a failed login.
+    A coding agent problem that is not the task's fault, such as an exhausted quota.
 
     It makes `mesh work --until-empty` exit with code 7.
     """
 
     QUOTA = auto()
     LOGIN = auto()
+    #: The provider is overloaded.
+    CAPACITY = auto()
+    #: The provider does not know the model.
+    MODEL = auto()
 
 
 @frozen

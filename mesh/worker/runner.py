@@ -56,6 +56,8 @@ _COUNTED_AS: Final = {
 _REMEDIES: Final = {
     Fault.QUOTA: "wait for the quota to reset, then start the worker again",
     Fault.LOGIN: "check the agent's login or API key, then start the worker again",
+    Fault.CAPACITY: "start the worker again later, or with another --model",
+    Fault.MODEL: "name a model that the agent's provider offers: --model NAME",
 }
 
 

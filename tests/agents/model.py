@@ -24,7 +24,10 @@ Json = dict[str, Any]
 
 @dataclass
 class Text:
+    """A message; with *is_cut*, one that ends at the model's output limit."""
+
     text: str
+    is_cut: bool = False
 
 
 @dataclass
@@ -50,7 +53,7 @@ _serial = itertools.count(1)
 
 def _anthropic(step: Text | ToolCall, request: Json) -> list[Json]:
     if isinstance(step, Text):
-        start, stop = {"type": "text", "text": ""}, "end_turn"
+        start, stop = {"type": "text", "text": ""}, "max_tokens" if step.is_cut else "end_turn"
         delta = {"type": "text_delta", "text": step.text}
     else:
         start = {"type": "tool_use", "id": f"toolu_{next(_serial)}", "name": step.tool, "input": {}}
@@ -86,10 +89,14 @@ def _openai(step: Text | ToolCall) -> list[Json]:
     response = {"id": f"resp_{serial}"}
     usage = {"input_tokens": INPUT_TOKENS, "output_tokens": OUTPUT_TOKENS}
     usage["total_tokens"] = sum(usage.values())
+    end = {"type": "response.completed", "response": {**response, "usage": usage}}
+    if isinstance(step, Text) and step.is_cut:
+        end["type"] = "response.incomplete"
+        end["response"]["incomplete_details"] = {"reason": "max_output_tokens"}
     return [
         {"type": "response.created", "response": response},
         {"type": "response.output_item.done", "item": item},
-        {"type": "response.completed", "response": {**response, "usage": usage}},
+        end,
     ]
 
 
@@ -101,7 +108,8 @@ def _gemini(step: Text | ToolCall) -> list[Json]:
     usage = {"promptTokenCount": INPUT_TOKENS, "candidatesTokenCount": OUTPUT_TOKENS}
     usage["totalTokenCount"] = sum(usage.values())
     content = {"role": "model", "parts": [part]}
-    return [{"candidates": [{"content": content, "finishReason": "STOP"}], "usageMetadata": usage}]
+    reason = "MAX_TOKENS" if isinstance(step, Text) and step.is_cut else "STOP"
+    return [{"candidates": [{"content": content, "finishReason": reason}], "usageMetadata": usage}]
 
 
 class Model(ThreadingHTTPServer):

@@ -112,3 +112,31 @@ def quota(agent: str) -> Reject:
         return Reject(429, body, {"retry-after": str(RETRY_AFTER_S)})
     limit = {"status": "rejected", "reset": str(RESET_AT_S), "representative-claim": "five_hour"}
     return Reject(429, body, {f"anthropic-ratelimit-unified-{k}": v for k, v in limit.items()})
+
+
+def overflow(agent: str) -> Reject:
+    """The provider's response to a conversation that exceeds the model's context."""
+    if agent == "codex":
+        message = "Your input exceeds the context window of this model."
+        error = {"type": "invalid_request_error", "code": "context_length_exceeded"}
+        return Reject(400, {"error": {**error, "message": message}})
+    if agent == "gemini":
+        message = "The input token count (1404290) exceeds the maximum number of tokens allowed."
+        return Reject(
+            400, {"error": {"code": 400, "message": message, "status": "INVALID_ARGUMENT"}}
+        )
+    message = "prompt is too long: 240429 tokens > 200000 maximum"
+    error = {"type": "invalid_request_error", "message": message}
+    return Reject(400, {"type": "error", "error": error})
+
+
+def unknown_model(agent: str) -> Reject:
+    """The provider's response when the model does not exist, or has been retired."""
+    if agent == "codex":
+        message = "The model `old` does not exist or you do not have access to it."
+        return Reject(404, {"error": {"code": "model_not_found", "message": message}})
+    if agent == "gemini":
+        message = "models/old is not found for API version v1beta."
+        return Reject(404, {"error": {"code": 404, "message": message, "status": "NOT_FOUND"}})
+    error = {"type": "not_found_error", "message": "model: old"}
+    return Reject(404, {"type": "error", "error": error})

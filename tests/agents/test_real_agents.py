@@ -21,7 +21,7 @@ import pytest
 
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
-from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Text, serving
+from tests.agents.model import INPUT_TOKENS, OUTPUT_TOKENS, Model, Text, ToolCall, serving
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 INSTALLED = os.environ.get("AGENTS_DIR")
@@ -163,9 +163,53 @@ def test_its_uncommitted_work_is_checked_and_landed(sandbox: Sandbox, agent: str
     assert subprocess.check_output(listing, cwd=sandbox.repository) == b"hi.txt\n"
 
 
-@pytest.mark.parametrize("error", ["quota", "bad_key"])
 @pytest.mark.parametrize("agent", PROFILES)
-def test_a_quota_error_or_a_bad_key_fails_no_task(sandbox: Sandbox, agent: str, error: str):
+def test_it_is_asked_for_a_verdict_in_the_same_session(sandbox: Sandbox, agent: str):
+    (sandbox.repository / "notes.txt").write_text("not for the model")
+    sandbox.machine.ok("update", sandbox.task, "-d", "Mail bob@example.com about @notes.txt")
+    sandbox.model.script = [Text("I wrote the greeting."), Text("**DONE** - Greeted.")]
+    run = sandbox.work(agent)
+    shown, (first, second) = sandbox.show(), sandbox.model.requests
+    assert "bob @" not in first and "not for the model" not in first
+    assert "I wrote the greeting." in second and "had no verdict" in second
+    assert (shown["stage"], shown["attempts"][0]["no_verdict"]) == ("done", False), run
+    assert shown["usage"]["tokens"] == 2 * (INPUT_TOKENS + OUTPUT_TOKENS)
+
+
+@pytest.mark.parametrize("ending", ["loop", "overflow", "no answer", "cut off"])
+@pytest.mark.parametrize("agent", PROFILES)
+def test_a_run_that_does_not_finish_is_never_done(sandbox: Sandbox, agent: str, ending: str):
+    failing = programs.shell(agent, "echo half > hello.txt; false")
+    sandbox.model.script = {
+        # Only Gemini CLI detects the loop. For the others, the model gives up after it.
+        "loop": [*[failing] * 12, *[Text("")] * 5],
+        "overflow": [failing, programs.overflow(agent)],
+        "no answer": [failing, *[Text("")] * 5],
+        "cut off": [failing, *[Text("I began to", is_cut=True)] * 10],
+    }[ending]
+    run = sandbox.work(agent)
+    assert (sandbox.repository / "hello.txt").exists(), run
+    assert sandbox.show()["stage"] == "failed", run
+
+
+def test_codex_takes_the_users_sandbox_option(sandbox: Sandbox):
+    sandbox.model.script = [Text("DONE: Nothing to do.")]
+    run = sandbox.work("codex", "--", "--sandbox", "read-only")
+    assert sandbox.show()["stage"] == "done", run
+
+
+def test_the_usage_of_opencode_with_a_subagent_is_marked_as_partial(sandbox: Sandbox):
+    request = {"description": "Look", "prompt": "Look around.", "subagent_type": "general"}
+    sandbox.model.script = [ToolCall("task", request), Text("Empty."), Text("DONE: Looked.")]
+    run = sandbox.work("opencode")
+    assert sandbox.show()["attempts"][0]["usage_is_partial"], run
+
+
+@pytest.mark.parametrize("error", ["quota", "bad_key", "unknown_model"])
+@pytest.mark.parametrize("agent", PROFILES)
+def test_an_error_of_the_account_or_the_model_fails_no_task(
+    sandbox: Sandbox, agent: str, error: str
+):
     sandbox.model.script = [getattr(programs, error)(agent)]
     run = sandbox.work(agent, is_subscriber=error == "quota")
     assert run.returncode == 7, run

@@ -56,6 +56,8 @@ class Attempt(TypedDict):
             `returned` (by a lander, as after a conflict) used none of the task's retries.
         reason: The failure reason, the question, or the first line of the result.
         agent: The coding agent that ran; `agent_session` is the id with which it can be resumed.
+        no_verdict: The agent's answer was taken as done although it had no verdict.
+        usage_is_partial: The agent did not report all of its requests, so `usage` is a lower bound.
     """
 
     attempt: int
@@ -70,6 +72,8 @@ class Attempt(TypedDict):
     agent: str | None
     agent_session: str | None
     model: str | None
+    no_verdict: bool
+    usage_is_partial: bool
 
 
 def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]) -> list[Attempt]:
@@ -112,6 +116,8 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
                 "agent": run.reported.agent,
                 "agent_session": run.reported.agent_session,
                 "model": run.reported.model,
+                "no_verdict": run.reported.no_verdict,
+                "usage_is_partial": run.reported.is_partial,
             }
         )
     return attempts

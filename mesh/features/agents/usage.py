@@ -27,6 +27,7 @@ from mesh.worknode.text import from_json, to_json
 MICROS_PER_USD: Final = 1_000_000
 _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros", "run_ms")
 _LABELS: Final = ("agent", "agent_session", "model")
+_FLAGS: Final = ("no_verdict", "is_partial")
 
 
 class Usage(TypedDict):
@@ -111,6 +112,10 @@ class Reported:
     agent: str | None = None
     agent_session: str | None = None
     model: str | None = None
+    #: Whether the agent's answer was taken as done although it had no verdict.
+    no_verdict: bool = False
+    #: Whether the counts miss some requests, and so are lower bounds.
+    is_partial: bool = False
 
     @property
     def tokens(self) -> int | None:
@@ -130,6 +135,9 @@ class Reported:
         for name in _LABELS:
             if isinstance(label := report.get(name), str) and label != getattr(self, name):
                 changes[name] = label
+        for name in _FLAGS:
+            if report.get(name) is True and not getattr(self, name):
+                changes[name] = True
         for name, value in changes.items():
             setattr(self, name, value)
         return bool(changes)

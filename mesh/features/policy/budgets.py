@@ -183,6 +183,8 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
         "agent": args["agent"],
         "agent_session": args["agent_session"],
         "model": args["model"],
+        "no_verdict": args["no_verdict"] or None,
+        "is_partial": args["partial"] or None,
     }
     key = (context.node.node_key, attempt)
     if reports_of(context.node.replica, task_id).get(key, Reported()).merge(report):
@@ -191,6 +193,11 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
     for spending in _visible_spending(context, task_id):
         if warning := warning_of(replica, spending):
             context.warn(warning)
+        if args["partial"]:
+            context.warn(
+                f"the budget of {short_id(replica, spending.subtree)} misses part of this run's "
+                "usage, which its agent does not report; limit --runs too"
+            )
         if spending.budget.cost_micros is not None and spending.used.unpriced_runs:
             context.warn(
                 f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "

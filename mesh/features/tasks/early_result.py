@@ -70,6 +70,16 @@ def held_result(context: Context, task_id: WorknodeId) -> str | None:
     return (claim and _stored(context, task_id, claim)) or None
 
 
+def has_result(context: Context, task_id: WorknodeId) -> bool:
+    """Return whether the agent that holds the task has run `mesh done`, with or without a text."""
+    claim = context.node.replica.store.task_state(task_id).holder
+    stored = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, _PENDING))
+    match stored:
+        case {"claim": hlc, "result": str()}:
+            return claim is not None and hlc == claim.hlc
+    return False
+
+
 def notes_writes(
     context: Context, task_id: WorknodeId, claim: Step, notes: str | None
 ) -> list[Write]:

@@ -25,6 +25,7 @@ from mesh.core.workers import ClaimState
 from mesh.features.agents.claim_views import Caller, WorkView, work_view
 from mesh.features.tasks.claim_outcomes import claim_state, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
+from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import count
 from mesh.node.subscriptions import Subscription
@@ -66,6 +67,8 @@ class WorkerStatus(TypedDict):
     """The response that tells a worker whether its claim on a task is active, or how it ended."""
 
     state: ClaimState
+    #: Present if the command has run `mesh done`, which awaits the worker's commit.
+    has_result: NotRequired[bool]
 
 
 class Recalled(TypedDict):
@@ -249,4 +252,4 @@ async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
     # While the command runs, it may still unblock its task.
     if args["finished"] and state is ClaimState.HELD and task_state.status == "blocked":
         state = ClaimState.BLOCKED
-    return {"state": state}
+    return {"state": state, "has_result": True} if has_result(context, task) else {"state": state}

@@ -109,6 +109,13 @@ _RECORD: Final = Operation(
         _label("agent", "NAME", "The program that did the work, such as a coding agent."),
         _label("agent_session", "ID", "The session id that the coding agent reported."),
         _label("model", "NAME", "The language model that was used."),
+        Argument(
+            "no_verdict",
+            "flag",
+            default=False,
+            help="Flag the attempt: its agent did not say whether the task is finished.",
+        ),
+        Argument("partial", "flag", default=False, help="Mark the totals as lower bounds."),
         _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),
     effect="write",

@@ -3,5 +3,6 @@ Coding agents as workers: `mesh work --agent NAME`.
 
 An agent's exit code says only that its turn has ended, so each agent has a profile: the command
 line that lets it work without a person, and a reader for its JSON events. The readers fill in one
-`Transcript`, from which `driver` decides the outcome in the same way for all agents.
+`Transcript`, from which `run` decides in the same way for all agents whether the turn was
+complete. A job (`jobs`) supplies the prompt, and reads the verdict in the answer.
 """

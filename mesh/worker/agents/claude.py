@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -10,6 +11,8 @@ from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcrip
 
 #: It retries a rejected key for minutes. One retry lets it renew an expired token.
 _LOGIN_TRIES_MAX: Final = 2
+#: The endings of a turn that was stopped, even if it is not reported as an error.
+_ABORTED: Final = re.compile(r"max_|abort|refusal|exceeded|exhausted|too_long|^error")
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -17,7 +20,7 @@ def _argv(launch: Launch) -> list[str]:
     return [
         *("claude", "--mcp-config", json.dumps({"mcpServers": {"mesh": server}})),
         *("--allowedTools", "Bash,mcp__mesh", "--permission-mode", "acceptEdits"),
-        *(("--model", launch.model) if launch.model else ()),
+        *launch.model_option,
         *("--output-format", "stream-json", "--verbose", "-p"),
     ]
 
@@ -68,6 +71,8 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     else:
         transcript.set_answer(text if isinstance(text, str) else "")
         transcript.has_ended, transcript.error = True, None
+        endings = (str(result.get(key)) for key in ("stop_reason", "terminal_reason", "subtype"))
+        transcript.aborted = next(filter(_ABORTED.search, endings), None)
 
 
 def _add_usage(transcript: Transcript, usage: object) -> None:
@@ -83,4 +88,5 @@ PROFILE: Final = Profile(
     "edit files in its folder, run any shell command, and use the mesh's tools",
     _argv,
     _read_event,
+    resume=lambda session: ["--resume", session],
 )

@@ -16,6 +16,7 @@ from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcrip
 _RESET: Final = re.compile(
     r"try again at (?:(\w{3})\w* (\d{1,2})\w\w, (\d{4}) )?(\d{1,2}:\d\d [AP]M)", re.IGNORECASE
 )
+_SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-sandbox")
 
 
 def _argv(launch: Launch) -> list[str]:
@@ -28,10 +29,12 @@ def _argv(launch: Launch) -> list[str]:
     }
     table = ", ".join(f"{key}={json.dumps(v, ensure_ascii=False)}" for key, v in server.items())
     return [
-        *("codex", "exec", "--json", "--sandbox", "workspace-write", "--skip-git-repo-check"),
+        *("codex", "exec", *launch.default("--json")),
+        *launch.default("--sandbox", "workspace-write", unless=_SANDBOX_OPTIONS),
+        *launch.default("--skip-git-repo-check"),
         *(word for folder in launch.git_folders for word in ("--add-dir", str(folder))),
         *("--config", f"mcp_servers.mesh={{{table}}}"),
-        *(("--model", launch.model) if launch.model else ()),
+        *launch.model_option,
     ]
 
 
@@ -42,6 +45,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.session = thread
         case {"type": "item.completed", "item": {"type": "agent_message", "text": str(text)}}:
             transcript.set_answer(text)
+        case {"type": "item.started", "item": {"type": "command_execution" | "file_change"}}:
+            transcript.set_answer("")
         case {"type": "item.completed", "item": {"type": "file_change", "status": "failed"}}:
             transcript.record_refusal("apply_patch")
         case {"type": "item.completed", "item": {"type": str(tool), "status": "declined"}}:
@@ -82,4 +87,5 @@ PROFILE: Final = Profile(
     "without network, and use the mesh's tools",
     _argv,
     _read_event,
+    resume=lambda session: ["resume", session, "-"],
 )

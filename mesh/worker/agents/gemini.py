@@ -13,10 +13,19 @@ _REFUSALS: Final = ("policy_violation", "tool_not_registered", "path_not_in_work
 
 def _argv(launch: Launch) -> list[str]:
     return [
-        *("gemini", "--allowed-tools", "run_shell_command", "--approval-mode", "auto_edit"),
-        *(("--model", launch.model) if launch.model else ()),
+        *("gemini", "--allowed-tools", "run_shell_command"),
+        *launch.default("--approval-mode", "auto_edit", unless=["--yolo", "-y"]),
+        *launch.model_option,
         *("--output-format", "stream-json", "--skip-trust"),
     ]
+
+
+def _escape(prompt: str) -> str:
+    # It attaches the file that follows an `@`, and passes an escaping backslash on to the model.
+    if "@" not in prompt:
+        return prompt
+    note = "The backslash before each at sign in this message is not part of the text."
+    return prompt.replace("@", "\\@") + f"\n{note}\n"
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -26,6 +35,10 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.model = model if isinstance(model := event.get("model"), str) else None
         case {"type": "message", "role": "assistant", "content": str(text)}:
             transcript.set_answer(transcript.answer + text)
+            transcript.aborted = None
+        case {"type": "error", "message": str(message)}:
+            # Such as a loop or the limit of turns. The result that follows may still say "success".
+            transcript.aborted = message
         case {"type": "tool_use"}:
             # What it said before using a tool is not its final answer.
             transcript.set_answer("")
@@ -41,7 +54,6 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     # Only the total includes the reasoning.
     output = max(count(result, "stats", "total_tokens") - prompt, 0)
     output = output or count(result, "stats", "output_tokens")
-    transcript.reset_tokens()
     transcript.add_tokens(fresh=prompt - cached, cached=cached, output=output)
     match result:
         case {"status": "success"}:
@@ -55,4 +67,7 @@ PROFILE: Final = Profile(
     "edit files in its folder, which it trusts for the run, and run any shell command",
     _argv,
     _read_event,
+    resume=lambda session: ["--resume", session],
+    escape=_escape,
+    hides_cut_off=True,
 )

@@ -11,13 +11,18 @@ from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcrip
 #: A failed request to the main model. Requests for a title have `small=true`.
 _STREAM_ERROR: Final = re.compile(r'message="stream error".* small=false .*error\.error="(.*)"')
 _REFUSAL: Final = re.compile(r"rejected permission|rule which prevents|unavailable tool")
+_ABORTED: Final = {
+    "length": "the answer reached the model's output limit",
+    "content-filter": "the provider's content filter ended the answer",
+    "error": "the model's answer ended in an error",
+}
 
 
 def _argv(launch: Launch) -> list[str]:
     # It waits for as long as a quota's `retry-after` says, and reports that only in its log.
     return [
         *("opencode", "run", "--format", "json", "--print-logs", "--log-level", "ERROR"),
-        *(("--model", launch.model) if launch.model else ()),
+        *launch.model_option,
     ]
 
 
@@ -26,6 +31,11 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         transcript.session = transcript.session or session
     transcript.retrying = None
     match event:
+        case {"type": "step_start"}:
+            transcript.set_answer("")
+        case {"type": "tool_use", "part": {"tool": "task", "state": {"status": "completed"}}}:
+            # The requests of a subagent are not among the events.
+            transcript.omits_usage = True
         case {"type": "text", "part": {"text": str(text)}}:
             transcript.set_answer(text)
         case {"type": "tool_use", "part": {"tool": str(tool), "state": {"error": str(error)}}}:
@@ -40,7 +50,9 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             )
             if (cost := number(step, "cost")) is not None:
                 transcript.cost_usd = (transcript.cost_usd or 0) + cost
-            transcript.has_ended = step.get("reason") not in ("tool-calls", "length")
+            reason = step.get("reason")
+            transcript.has_ended = reason != "tool-calls"
+            transcript.aborted = _ABORTED.get(str(reason))
         case {"type": "error", "error": dict(error)}:
             data = error["data"] if isinstance(error.get("data"), dict) else {}
             message = f"{error.get('name', 'error')}: {data.get('message', '')}"
@@ -59,4 +71,5 @@ PROFILE: Final = Profile(
     _argv,
     _read_event,
     _read_log,
+    resume=lambda session: ["--session", session],
 )

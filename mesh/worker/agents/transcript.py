@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from mesh.worker.protocols import Fault
 
@@ -22,9 +22,18 @@ _LOGIN: Final = re.compile(
 _QUOTA: Final = re.compile(
     r"quota|usage[ _]limit|rate[ _]limit|too many requests|credit balance|billing", re.IGNORECASE
 )
+_CAPACITY: Final = re.compile(
+    r"overloaded|high demand|\b(?:at|no) capacity|(?:service|temporarily) unavailable",
+    re.IGNORECASE,
+)
+_MODEL: Final = re.compile(
+    r"model.{0,80}(?:not[ _]?found|not exist|not supported|retired|decommissioned)"
+    r"|(?:unknown|invalid|unsupported) model",
+    re.IGNORECASE,
+)
 _OUTAGE: Final = re.compile(
-    r"overloaded|high demand|unable to connect|connection (?:error|refused|failed)|fetch failed"
-    r"|stream disconnected|error sending request",
+    r"unable to connect|connection (?:error|refused|failed)|fetch failed|stream disconnected"
+    r"|error sending request",
     re.IGNORECASE,
 )
 _STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IGNORECASE)
@@ -39,12 +48,16 @@ class AgentError:
 
     @property
     def fault(self) -> Fault | None:
-        """Classify the error as a login or quota problem by its status or text; else None."""
+        """What the error's status or text shows to be wrong, other than the task; else None."""
         status = self._status
         if status == 401:
             return Fault.LOGIN
+        if status in {503, 529} or _CAPACITY.search(self.message):
+            return Fault.CAPACITY
         if status in {402, 429} or _QUOTA.search(self.message):
             return Fault.QUOTA
+        if status == 404 or _MODEL.search(self.message):
+            return Fault.MODEL
         return Fault.LOGIN if status == 403 or _LOGIN.search(self.message) else None
 
     @property
@@ -64,7 +77,9 @@ class Transcript:
     A summary of a coding agent's run so far, built from its JSON events.
 
     Attributes:
-        answer: The agent's latest message.
+        answer: The agent's latest message, unless it has used a tool since.
+        aborted: Why the program stopped the model, although it reports a regular end.
+        omits_usage: Whether the counts miss some requests, and so are lower bounds.
         refusals: The tools that it was not allowed to use.
         reset_at_s: When its exhausted quota resets, in Unix seconds.
         retrying: The error of a request that it is silently waiting to repeat.
@@ -87,6 +102,12 @@ class Transcript:
     is_fatal: bool = False
     #: The message or step that was counted last, for agents that repeat its usage.
     counted: str | None = None
+    aborted: str | None = None
+    omits_usage: bool = False
+
+    def next_turn(self) -> Transcript:
+        """Return the transcript with which a further turn of the same session begins."""
+        return evolve(self, answer="", has_ended=False, retrying=None, refusals=[*self.refusals])
 
     def set_answer(self, text: str) -> None:
         self.answer = text[-ANSWER_CHARACTERS_MAX:]
@@ -113,11 +134,22 @@ class Launch:
     Attributes:
         mcp_server: The command that starts this program's MCP server.
         git_folders: The checkout's git directories, which the agent must write to commit.
+        arguments: The user's own, which follow the profile's.
     """
 
     model: str | None
     mcp_server: tuple[str, ...]
     git_folders: tuple[Path, ...] = ()
+    arguments: tuple[str, ...] = ()
+
+    def default(self, option: str, *values: str, unless: Sequence[str] = ()) -> list[str]:
+        """Return *option* with its *values*, or nothing if the user gives it or one of *unless*."""
+        given = {argument.partition("=")[0] for argument in self.arguments}
+        return [option, *values] if given.isdisjoint((option, *unless)) else []
+
+    @property
+    def model_option(self) -> list[str]:
+        return self.default("--model", self.model, unless=["-m"]) if self.model else []
 
 
 def _ignore(_transcript: Transcript, _line: str) -> None:
@@ -133,15 +165,25 @@ class Profile:
 
     Attributes:
         permissions: What the command line allows, in a sentence for `--dry-run`.
-        read_event: Parses one JSON object from standard output, of any shape.
+        read_event: Parses one JSON object from standard output, of any shape. Without it, that
+            output is the answer.
         read_log: Parses one line of standard error.
+        resume: Returns the further arguments that continue a session.
+        escape: Protects a prompt from syntax that the program would interpret.
+        hides_cut_off: Whether its events do not tell when an answer hit the output limit.
     """
 
     name: str
     permissions: str
     argv: Callable[[Launch], list[str]]
-    read_event: Callable[[Transcript, Mapping[str, Any]], None]
+    read_event: Callable[[Transcript, Mapping[str, Any]], None] | None
     read_log: Callable[[Transcript, str], None] = _ignore
+    resume: Callable[[str], list[str]] | None = None
+    escape: Callable[[str], str] = str
+    hides_cut_off: bool = False
+
+    def encode(self, prompt: str) -> bytes:
+        return self.escape(prompt).encode(errors="replace")
 
 
 def number(document: object, *path: str) -> float | None:

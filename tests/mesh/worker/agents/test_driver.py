@@ -18,16 +18,17 @@ from hypothesis import strategies as st
 
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
-from mesh.worker.agents import driver
+from mesh.worker.agents import run as agent_run
 from mesh.worker.agents.codex import reset_time
-from mesh.worker.agents.driver import FIRST_RETRY_S_MAX, PROFILES, AgentRun
+from mesh.worker.agents.driver import AGENTS, PROFILES
+from mesh.worker.agents.run import FIRST_RETRY_S_MAX, AgentRun
 from mesh.worker.protocols import Abort, Command, Fault, Outcome, Report
 
 RECORDED = Path(__file__).with_name("recorded")
 
 
 def start(agent: str, **more: Any) -> AgentRun:
-    return AgentRun(Command((agent,)), PROFILES[agent], {"node": "abcd", "attempt": 1}, **more)
+    return AgentRun(Command((agent,)), AGENTS[agent], {"node": "abcd", "attempt": 1}, **more)
 
 
 def conclude(agent: str, output: str, exit_code: int = 0) -> Report:
@@ -148,7 +149,7 @@ def test_an_agent_may_finish_despite_a_refusal_if_it_says_so():
 
 
 def test_an_overlong_line_is_skipped(monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(driver, "LINE_CHARACTERS_MAX", 200)
+    monkeypatch.setattr(agent_run, "LINE_CHARACTERS_MAX", 200)
     output = f"{result_event('short')}\n{result_event('x' * 500)}\n"
     assert conclude("claude", output).text == "short"
 

@@ -1,0 +1,84 @@
+"""What an agent is asked to do, and what its answer then means; here, to work on a task."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from attrs import frozen
+
+from mesh.worker.agents.verdict import Verdict, find_verdict
+from mesh.worker.plain import REASON_CHARACTERS_MAX
+from mesh.worker.protocols import Outcome, Report
+
+#: As `mesh ask` allows, at four bytes each.
+_QUESTION_CHARACTERS_MAX: Final = 4_000
+_WORDS: Final = ("DONE", "FAILED", "QUESTION")
+_REMINDER: Final = """\
+Your last message had no verdict. Do no further work. Reply with one paragraph that starts with \
+`DONE:` and a summary if the whole task is finished, `FAILED:` and the reason if it is not, or \
+`QUESTION:` and a question that only a person can decide."""
+
+
+@frozen
+class Incomplete:
+    """
+    An answer that lacks what the prompt asked for.
+
+    Attributes:
+        reminder: Asks the agent for it, once. None if it is not to be asked.
+        fallback: The outcome if it stays missing.
+    """
+
+    reminder: str | None
+    fallback: Report
+
+
+class Job(Protocol):
+    """The purpose of an agent's run: to work on a task, to plan a goal, or to review a delivery."""
+
+    @property
+    def prompt(self) -> str: ...
+
+    def read(self, answer: str) -> Report | Incomplete:
+        """Return what the final message of a run that ended by itself amounts to."""
+
+
+@frozen
+class Work:
+    """
+    The job of doing a task.
+
+    Attributes:
+        has_reported: Whether the agent has finished the task itself, such as with `mesh done`.
+    """
+
+    prompt: str = ""
+    asks_for_verdict: bool = True
+    requires_verdict: bool = False
+    has_reported: Callable[[], bool] = lambda: False
+
+    def read(self, answer: str) -> Report | Incomplete:
+        verdict = find_verdict(answer, _WORDS)
+        if verdict is not None:
+            is_done = verdict.word == "DONE"
+            return Report(Outcome.DONE, verdict.summary) if is_done else given_up(verdict)
+        if self.has_reported():
+            return Report(Outcome.DONE, answer)
+        reminder = _REMINDER if self.asks_for_verdict or self.requires_verdict else None
+        if self.requires_verdict or not answer:
+            return Incomplete(reminder, no_verdict(answer))
+        return Incomplete(reminder, Report(Outcome.DONE, answer))
+
+
+def given_up(verdict: Verdict) -> Report:
+    """Return the outcome of a FAILED or QUESTION verdict."""
+    text = verdict.text or verdict.before
+    if verdict.word == "QUESTION" and text:
+        return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX])
+    return Report(Outcome.TASK_FAILED, (text or "no reason")[:REASON_CHARACTERS_MAX])
+
+
+def no_verdict(answer: str) -> Report:
+    reason = f"the agent gave no verdict: {answer}"
+    return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])

@@ -1,0 +1,218 @@
+"""One run of a coding agent: reading its output, asking it once more, and deciding the outcome."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from attrs import define, evolve, field
+
+from mesh.worker.agents.jobs import Incomplete, Job, Work
+from mesh.worker.agents.transcript import AgentError, Profile, Transcript
+from mesh.worker.plain import LATER, REASON_CHARACTERS_MAX, OutputEnds
+from mesh.worker.protocols import Abort, Call, Command, Fault, Outcome, Report, Stream
+
+#: Longer lines are skipped. They are the output of tools, not the events that matter here.
+LINE_CHARACTERS_MAX: Final = 4_000_000
+#: How long an agent may silently wait to retry a request: before its first response, when nothing
+#: is lost by ending it, and after, when a per-minute rate limit should be waited out.
+FIRST_RETRY_S_MAX: Final = 10.0
+RETRY_S_MAX: Final = 90.0
+_LABEL_CHARACTERS_MAX: Final = 64
+#: Everything up to the end of the last line that reports an error. Usage hints follow it.
+_UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTALL | re.MULTILINE)
+_SENTENCE_END: Final = re.compile(r"[.!?。)\]`*\"]$")
+_REPEAT: Final = "{prompt}\n## Your last message\n\nYou have already run once, and wrote:\n\n{rest}"
+
+
+@define
+class _Lines:
+    """Splits chunks of text into lines, skipping those over `LINE_CHARACTERS_MAX`."""
+
+    _parts: list[str] = field(factory=list)
+    _size: int = 0
+
+    def feed(self, text: str) -> list[str]:
+        lines = []
+        for index, part in enumerate(text.split("\n")):
+            if index:
+                lines.append("".join(self._parts))
+                self._parts, self._size = [], 0
+            self._size += len(part)
+            if self._size > LINE_CHARACTERS_MAX:
+                self._parts.clear()
+            elif part:
+                self._parts.append(part)
+        return lines
+
+
+@define
+class AgentRun:
+    """
+    Parses the output of a coding agent, and derives the attempt's outcome from it.
+
+    *attempt* has the task id and attempt number under which its token usage is recorded.
+    """
+
+    command: Command
+    profile: Profile
+    attempt: Mapping[str, Any]
+    transcript: Transcript = field(factory=Transcript)
+    job: Job = field(factory=Work)
+    clock: Callable[[], float] = time.monotonic
+    _stdout: _Lines = field(factory=_Lines, init=False)
+    _stderr: _Lines = field(factory=_Lines, init=False)
+    #: The end of whatever was not an event.
+    _other_output: OutputEnds = field(factory=OutputEnds, init=False)
+    _started_s: float = field(init=False)
+    _retrying_since_s: float | None = field(default=None, init=False)
+    #: The transcript of the first turn, once the agent has been asked again.
+    _first: Transcript | None = field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._started_s = self.clock()
+
+    def feed(self, stream: Stream, text: str) -> None:
+        self._read(stream, text)
+        transcript = self.transcript
+        if transcript.is_fatal and transcript.error is not None:
+            raise Abort(self._error_report(transcript.error))
+        if transcript.retrying is None:
+            self._retrying_since_s = None
+        elif self._retrying_since_s is None:
+            self._retrying_since_s = self.clock()
+        elif self.clock() - self._retrying_since_s > (
+            RETRY_S_MAX if transcript.input_tokens else FIRST_RETRY_S_MAX
+        ):
+            error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
+            # Only outages and rate limits are retried.
+            is_known = error.fault is not None or error.is_outage
+            raise Abort(self._error_report(error if is_known else evolve(error, status=429)))
+
+    def _read(self, stream: Stream, text: str) -> None:
+        transcript, read_event = self.transcript, self.profile.read_event
+        if read_event is None:
+            self._other_output.add(stream, text)
+            if stream == "stdout":
+                transcript.set_answer(transcript.answer + text)
+            return
+        for line in (self._stdout if stream == "stdout" else self._stderr).feed(text):
+            if stream == "stderr":
+                self.profile.read_log(transcript, line)
+            elif (event := _event(line)) is not None:
+                read_event(transcript, event)
+                continue
+            self._other_output.add(stream, f"{line}\n")
+
+    def follow_up(self, exit_code: int) -> Command | None:
+        """Return the command that asks the agent for what its answer lacks, the first time."""
+        if self._first is not None:
+            return None
+        first, profile, reading = self.transcript, self.profile, self._conclude(exit_code)
+        if not isinstance(reading, Incomplete) or reading.reminder is None:
+            return None
+        argv, prompt = self.command.argv, reading.reminder
+        if profile.resume is None:
+            prompt = _REPEAT.format(prompt=self.job.prompt, rest=f"{first.answer}\n\n{prompt}\n")
+        elif first.session is None:
+            return None
+        else:
+            argv = (*argv, *profile.resume(first.session))
+        self._first, self.transcript = first, first.next_turn()
+        return evolve(self.command, argv=argv, stdin=profile.encode(prompt))
+
+    def finish(self, exit_code: int) -> Report:
+        reading, transcript = self._conclude(exit_code), self.transcript
+        report = reading.fallback if isinstance(reading, Incomplete) else reading
+        has_no_verdict = isinstance(reading, Incomplete) and report.outcome is Outcome.DONE
+        if has_no_verdict and transcript.refusals:
+            report, has_no_verdict = self._refused(), False
+        usage = {
+            **self.attempt,
+            "input_tokens": transcript.input_tokens,
+            "cached_tokens": transcript.cached_tokens,
+            "output_tokens": transcript.output_tokens,
+            "cost": transcript.cost_usd,
+            "seconds": round(self.clock() - self._started_s, 3),
+            "agent": self.profile.name,
+            "agent_session": transcript.session and transcript.session[:_LABEL_CHARACTERS_MAX],
+            "model": transcript.model and transcript.model[:_LABEL_CHARACTERS_MAX],
+            "no_verdict": has_no_verdict or None,
+            "partial": transcript.omits_usage or None,
+        }
+        return evolve(report, records=(Call("usage_record", usage), *report.records))
+
+    def _conclude(self, exit_code: int) -> Report | Incomplete:
+        self._read("stdout", "\n")
+        self._read("stderr", "\n")
+        transcript, first, name = self.transcript, self._first, self.profile.name
+        if (failure := self._failure(exit_code)) is not None:
+            # An agent whose session cannot be resumed has still given its first answer.
+            if (
+                first is None
+                or self.profile.resume is None
+                or failure.outcome is Outcome.WORKER_FAILED
+                or transcript.input_tokens != first.input_tokens
+                or self.profile.hides_cut_off
+            ):
+                return failure
+            return self.job.read(first.answer.strip())
+        last = transcript.answer.strip()
+        reading = self.job.read(f"{first.answer.strip()}\n\n{last}" if first else last)
+        if not isinstance(reading, Incomplete):
+            return reading
+        if not last:
+            empty = Report(Outcome.TASK_FAILED, f"{name} ended without an answer")
+            return self._refused() if transcript.refusals else empty
+        if self.profile.hides_cut_off and not _SENTENCE_END.search(last):
+            cut = f"{name} gave no verdict, and its answer seems cut off: {last[-500:]}"
+            return evolve(reading, fallback=Report(Outcome.TASK_FAILED, cut))
+        return reading
+
+    def _failure(self, exit_code: int) -> Report | None:
+        """Return the outcome of a turn that did not reach its regular end; else None."""
+        transcript, name = self.transcript, self.profile.name
+        is_plain = self.profile.read_event is None
+        if transcript.error is not None:
+            return self._error_report(transcript.error)
+        if transcript.aborted is not None:
+            reason = f"{name} stopped before it had finished: {transcript.aborted}"
+            return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])
+        if exit_code == 0 and (transcript.has_ended or is_plain):
+            return None
+        if exit_code == 0 and transcript.refusals:
+            return self._refused()
+        if exit_code == LATER and is_plain:
+            return Report(Outcome.DEFERRED)
+        output = self._other_output.text()
+        label = f"{name} exited with code {exit_code} before the end of its turn"
+        if transcript.session is None and exit_code >= 0 and not is_plain:
+            # It has not begun, so the cause is its login, its settings or its arguments.
+            cause = match[0] if (match := _UP_TO_ERROR.match(output)) else output
+            reason = f"{label}: {cause}" if cause else label
+            return Report(Outcome.WORKER_FAILED, reason, AgentError(output).fault)
+        return Report(Outcome.TASK_FAILED, f"{label}: {output}" if output else label)
+
+    def _error_report(self, error: AgentError) -> Report:
+        reason = f"{self.profile.name}: {error.message}"[:REASON_CHARACTERS_MAX]
+        if error.fault is None and not error.is_outage:
+            return Report(Outcome.TASK_FAILED, reason)
+        reset_at_s = self.transcript.reset_at_s if error.fault is Fault.QUOTA else None
+        return Report(Outcome.WORKER_FAILED, reason, error.fault, reset_at_s)
+
+    def _refused(self) -> Report:
+        tools, answer = ", ".join(self.transcript.refusals), self.transcript.answer.strip()
+        reason = f"{self.profile.name} had no permission to use {tools}"
+        reason += f"; its last message: {answer}" if answer else ""
+        return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])
+
+
+def _event(line: str) -> dict[str, Any] | None:
+    with suppress(ValueError, RecursionError):
+        if isinstance(event := json.loads(line), dict):
+            return event
+    return None
