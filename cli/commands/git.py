@@ -86,14 +86,18 @@ def _may_change_staged_files(app: App) -> bool:
 
     Also true if the rules cannot be checked, so that an unavailable node never blocks a commit.
     """
-    listed = _git("diff", "--cached", "--name-only", "--no-renames", "-z")
-    paths = [path for path in listed.split("\0") if path]
+    listed = _git("diff", "--cached", "--name-status", "--no-renames", "-z").split("\0")
+    changes = dict(zip(listed[1::2], listed[::2], strict=False))
+    paths = list(changes)
     if not app.session:
         app.session = find_session()[0]
     top = _git("rev-parse", "--show-toplevel")
     try:
         for at in range(0, len(paths), ITEMS_MAX):
-            arguments = {"paths": paths[at : at + ITEMS_MAX], "folder": top}
+            part = paths[at : at + ITEMS_MAX]
+            arguments = {"paths": part, "folder": top}
+            if deleted := [path for path in part if changes[path] == "D"]:
+                arguments["deleted"] = deleted
             app.call("plan_check", arguments, is_write=True)
     except MeshError as error:
         if error.code == PlanViolation.code:

@@ -14,6 +14,7 @@ from cli.client.link import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
+from cli.worker.appointment import appoint_lander
 from cli.worker.git_options import git_options
 from mesh.core.errors import (
     Conflict,
@@ -56,6 +57,11 @@ POLL_S: Final = 1.0
     is_flag=True,
     help="Take over merging into BRANCH from a machine that is permanently gone. Needs --via mesh.",
 )
+@click.option(
+    "--appoint",
+    metavar="NODE",
+    help="Let this member take the role of --via mesh despite gates and plans, and exit.",
+)
 def land(
     app: App,
     *,
@@ -63,6 +69,7 @@ def land(
     under: str | None,
     instead_of: str | None,
     take_over: bool,
+    appoint: str | None,
     **options: Any,
 ) -> int:
     """
@@ -76,6 +83,8 @@ def land(
     unless it is checked out with uncommitted changes.
     """
     settings, repository = GitSettings(**options), Repository.open(Path.cwd())
+    if appoint is not None:
+        return appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
     if app.is_json:
         connection = evolve(connection, echo=connection.note)

@@ -27,6 +27,9 @@ def plan_add(data: dict[str, Any]) -> str:
     ]
     if data["files_max"] is not None:
         lines.append(f"    a task may change {data['files_max']} files")
+    if keep := data.get("keep"):
+        what = "any file" if "**" in keep else one_line(", ".join(keep))
+        lines.append(f"    a task may not delete or rename {what}")
     return "\n".join(lines)
 
 

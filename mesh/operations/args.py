@@ -506,6 +506,12 @@ class LanderAdvanceArgs(TypedDict):
     keep: int
 
 
+class LanderAppointArgs(TypedDict):
+    repository: str
+    branch: str
+    who: str
+
+
 class LanderAssumeArgs(TypedDict):
     repository: str
     branch: str
@@ -727,12 +733,15 @@ class PlanAddArgs(TypedDict):
     phase: tuple[str, ...]
     agent: tuple[str, ...]
     files: int | None
+    no_delete: bool
+    keep: tuple[str, ...]
     auto: bool
     on: str | None
 
 
 class PlanCheckArgs(TypedDict):
     paths: tuple[str, ...]
+    deleted: tuple[str, ...]
     on: str | None
     folder: str | None
 

@@ -162,6 +162,7 @@ class Backlog:
     )
     #: Swarms that limit their concurrent claims.
     _limited: set[WorknodeId] = field(factory=set, repr=False)
+    _with_rules: set[WorknodeId] = field(factory=set, repr=False)
     #: Swarms that set `expires_after` for their tasks.
     _expiring: set[WorknodeId] = field(factory=set, repr=False)
     _urgency: dict[WorknodeId, int] = field(factory=dict, repr=False)
@@ -312,6 +313,11 @@ class Backlog:
         self.refresh()
         found = (node for node, row in self._rows.items() if row.is_task and row.is_open)
         return sorted(filter(self._is_in_tree, found), key=self.urgency)
+
+    def with_rules(self) -> list[WorknodeId]:
+        """Return the plans, and the items that have or had a gate, except finished tasks."""
+        self.refresh()
+        return sorted(self._with_rules)
 
     def regions(self) -> list[str]:
         """Return the location labels (regions) that may have ready tasks; "" is unlabelled."""
@@ -618,12 +624,15 @@ class Backlog:
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)
+            self._with_rules.discard(node)
             self._expiring.discard(node)
             self.claims.change(node, old.holder if old else None, None)
             return
         self._rows[node] = new
         self._schedule_rises(node, old, new)
         (self._limited.discard if new.slots is None else self._limited.add)(node)
+        has_rules = (new.is_plan or new.gates) and (new.is_open or not new.is_task)
+        (self._with_rules.add if has_rules else self._with_rules.discard)(node)
         (self._expiring.discard if new.task_lifetime_s is None else self._expiring.add)(node)
         for other in new.needs:
             self._waiting[other].add(node)

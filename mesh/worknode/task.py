@@ -118,6 +118,7 @@ class Row:
     respects_assignees: bool | None
     #: The timestamps of its gate definitions, so that a change to them changes the row.
     gates: tuple[int, ...]
+    is_plan: bool
     #: The stage, if a delivery or a question decides it: review, landing or needs_answer.
     parked: Stage | None
     is_duplicated: bool
@@ -188,6 +189,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         is_paused=is_paused,
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
+        is_plan=kind == "plan",
         parked=parked,
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )

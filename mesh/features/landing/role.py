@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
+from functools import cached_property
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
@@ -20,6 +21,7 @@ from crdt.classes import frozen
 from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import WorkView, work_view
+from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.landing.records import (
     COMMITS,
@@ -31,9 +33,11 @@ from mesh.features.landing.records import (
     target_of,
     text_in,
 )
+from mesh.features.landing.succession import Succession, term_of
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import (
     LanderAdvanceArgs,
+    LanderAppointArgs,
     LanderAssumeArgs,
     LanderAuditArgs,
     LanderShowArgs,
@@ -91,6 +95,13 @@ class Advanced(TypedDict):
     advanced: bool
 
 
+class Appointment(TypedDict):
+    """The member that may now take the role, and whether it must take it from another."""
+
+    name: str
+    needs_take_over: bool
+
+
 class EarlierLanding(WorknodeRef):
     """
     A task whose commit was merged by a node that has since been replaced as the merging node.
@@ -109,7 +120,7 @@ class _Chain:
 
 @frozen
 class _Role:
-    """Access to the replicated fields that record which node may merge into one git branch."""
+    """The lander's role for one branch. Do not read it again after a write."""
 
     context: Context
     repository: str
@@ -124,8 +135,12 @@ class _Role:
         return "_" + hashlib.sha256(f"{self.repository} {self.branch}".encode()).hexdigest()[:16]
 
     @property
+    def succession(self) -> Succession:
+        return Succession(self.context, self.folder, self.name, self.repository)
+
+    @cached_property
     def stored(self) -> Mapping[str, Json]:
-        return mapping_at(self.context.node.replica, self.folder, self.name)
+        return self.succession.holder()
 
     @property
     def epoch(self) -> int:
@@ -133,10 +148,10 @@ class _Role:
 
     @property
     def term(self) -> str:
-        return _term(self.epoch, str(self.stored.get("node")))
+        return term_of(self.epoch, str(self.stored.get("node")))
 
     def chain(self, term: str) -> _Chain:
-        stored = mapping_at(self.context.node.replica, self.folder, f"{self.name}:{term}")
+        stored = self.succession.chain(term)
         listed = stored.get("segments")
         segments: list[Segment] = [
             {"commit": segment["commit"], "file": text_in(segment.get("file"))}
@@ -185,11 +200,6 @@ def _number(value: Json) -> int:
     return value if type(value) is int and 0 <= value < 2**32 else 0
 
 
-def _term(epoch: int, node: str) -> str:
-    # Two nodes can take the same epoch on both sides of a partition. The later write wins.
-    return f"{epoch}.{node[:16]}"
-
-
 def term_and_merge_write(context: Context, repository: str, branch: str) -> tuple[str, Write]:
     """
     Return the id of this node's term as a git branch's only merging node, and a write.
@@ -219,19 +229,32 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
     """
     node, role = context.node, _Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
-        return role.require()
-    writes = folder_writes(node.replica.store, FOLDER)
+        view = role.require()
+        if marks := role.succession.guard_writes():
+            await context.submit(marks)
+        return view
+    role.succession.require_right(role.epoch + 1, role.branch)
+    writes = [*folder_writes(node.replica.store, FOLDER), *role.succession.guard_writes()]
     if args["commit"] is not None:
         commit, epoch, key = require_commit(args["commit"]), role.epoch + 1, node.node_key.hex()
         holder = {"epoch": epoch, "node": key, "name": context.views().author_name(node.node_key)}
         value = {**holder, "branch": role.branch, "handover": commit}
         writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(value)))
         writes.append(
-            role.chain_write(_term(epoch, key), [{"commit": commit, "file": args["file"]}])
+            role.chain_write(term_of(epoch, key), [{"commit": commit, "file": args["file"]}])
         )
     if writes:
         await context.submit(writes)
-    return role.view()
+    return _Role(context, role.repository, role.branch).view()
+
+
+async def appoint(context: Context, args: LanderAppointArgs) -> Appointment:
+    """Let a member without APPROVE take the role once, unless another takes it first."""
+    role, member = _Role(context, args["repository"], args["branch"]), node_of(context, args["who"])
+    assert member.node is not None, "it is a node"
+    appointment = role.succession.appointment(role.epoch + 1, member.node)
+    await context.submit([*folder_writes(context.node.replica.store, FOLDER), appointment])
+    return {"name": member.name, "needs_take_over": role.epoch > 0}
 
 
 async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
@@ -240,7 +263,10 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
     if segments[-1]["commit"] != args["onto"]:
         return {"advanced": False}
     added: Segment = {"commit": require_commit(args["commit"]), "file": args["file"]}
-    await context.submit([role.chain_write(role.term, [*segments[: args["keep"]], added])])
+    writes = [role.chain_write(role.term, [*segments[: args["keep"]], added])]
+    if role.succession.is_overwritten():
+        writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(dict(role.stored))))
+    await context.submit(writes)
     return {"advanced": True}
 
 

@@ -16,7 +16,7 @@ import trio
 from capability.ids import WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAN
 from mesh.core.errors import NotFound, UsageError
-from mesh.core.writes import SetRegister
+from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.index.items import State
 from mesh.features.index.subtrees import Where, descendants
@@ -37,6 +37,8 @@ from mesh.worknode.view import kind_of
 
 #: Gates on one item. A guess.
 GATES_MAX: Final = 32
+#: The mark, in the PLAN namespace, from whose time on a gate or plan restricts the lander's role.
+GUARDED: Final = "_guarded"
 _NAME_BYTES_MAX: Final = 64
 #: Items that a listing reads before it yields to other calls.
 _CHECKPOINT_ITEMS: Final = 200
@@ -122,6 +124,12 @@ def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
     return claim is not None and caller.has_made(replica, claim)
 
 
+def guard_writes(context: Context, item: WorknodeId) -> list[Write]:
+    """Return the write that marks an item as `GUARDED`. It is made once, to keep its time."""
+    is_marked = read_fields(context.node.replica, item).register(NS_PLAN, GUARDED)
+    return [] if is_marked else [SetRegister(item, NS_PLAN, GUARDED, True)]
+
+
 def _subtree(context: Context, on: str | None) -> WorknodeId:
     replica = context.node.replica
     return resolve(replica, on) if on else replica.store.root
@@ -155,7 +163,8 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
             f"the limit of {GATES_MAX} gates (required checks) is reached",
             hint="remove one first: mesh gate remove NAME",
         )
-    await context.submit([SetRegister(subtree, NS_PLAN, PREFIX + name, from_json(gate.rules))])
+    definition = SetRegister(subtree, NS_PLAN, PREFIX + name, from_json(gate.rules))
+    await context.submit([definition, *guard_writes(context, subtree)])
     return _view(context, gate)
 
 

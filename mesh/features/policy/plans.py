@@ -7,10 +7,10 @@ a member without that permission cannot change, replace or archive them away.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 from itertools import dropwhile
-from typing import Final, TypedDict
+from typing import Final, NoReturn, TypedDict
 
 from capability.ids import (
     CLASS_OWN,
@@ -38,6 +38,7 @@ from mesh.features.policy.file_scopes import (
     is_within,
     parse_patterns,
 )
+from mesh.features.policy.gates import guard_writes
 from mesh.operations.args import PlanAddArgs, PlanCheckArgs, PlanPhaseArgs, PlanShowArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.revoke import membership_of
@@ -88,6 +89,7 @@ class PlanView(TypedDict):
     agents: list[ScopeView]
     files_max: int | None
     auto: bool
+    keep: list[str]
 
 
 class CheckedPath(TypedDict):
@@ -129,6 +131,8 @@ class Plan:
     files_max: int | None
     #: Whether the phase advances by itself.
     is_auto: bool = False
+    #: The patterns of the files that may not be deleted or renamed.
+    keep: tuple[str, ...] = ()
 
     def postpones(self, labels: Collection[object]) -> bool:
         """
@@ -185,7 +189,7 @@ def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> 
     phase, rules = reader.register(NS_PLAN, "phase"), to_json(reader.register(NS_PLAN, "rules"))
     if not isinstance(rules, dict) or not (is_any or phase):
         return None
-    files_max = rules.get("files_max")
+    files_max, keep = rules.get("files_max"), rules.get("keep")
     phases, is_auto = _scopes(rules.get("phases")), rules.get("auto") is True
     current = phase if isinstance(phase, str) else ""
     return Plan(
@@ -195,6 +199,7 @@ def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> 
         _scopes(rules.get("agents")),
         files_max if type(files_max) is int else None,
         is_auto,
+        tuple(map(str, keep)) if isinstance(keep, list) else (),
     )
 
 
@@ -254,7 +259,11 @@ def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
 
 
 async def check_paths(
-    context: Context, paths: Sequence[str], task: WorknodeId | None = None
+    context: Context,
+    paths: Sequence[str],
+    task: WorknodeId | None = None,
+    *,
+    deleted: Collection[str] = (),
 ) -> None:
     """
     Refuse changes to files outside those that the caller's tasks are allowed to change.
@@ -264,6 +273,7 @@ async def check_paths(
         paths: The files, relative to the repository's root.
         task: The task for which the files were already changed. If None, they are about to be
             changed, for any task that the caller has claimed.
+        deleted: Those of *paths* that are deleted or renamed.
 
     Raises:
         PlanViolation: Lists the first few violations. An alert is also stored for each of them.
@@ -278,8 +288,9 @@ async def check_paths(
     violations: dict[str, tuple[Plan, str]] = {}
     for path in paths:
         # A path is allowed if any of the tasks allows it.
+        is_deleted = path in deleted
         violations_by_task = [
-            next(_violations(plans, path, names, is_committed=is_committed), None)
+            _first_violation(plans, path, names, is_committed=is_committed, is_deleted=is_deleted)
             for plans in plans_by_task
         ]
         if all(violations_by_task) and violations_by_task[0] is not None:
@@ -292,8 +303,11 @@ async def check_paths(
             plans_by_task[0][0],
             f"{len(paths)} files were changed, and a task may change {files_max}",
         )
-    if not violations:
-        return
+    if violations:
+        await _refuse(context, violations)
+
+
+async def _refuse(context: Context, violations: Mapping[str, tuple[Plan, str]]) -> NoReturn:
     for path, (plan, why) in list(violations.items())[:LISTED_MAX]:
         await _raise_alert(context, plan, path, why)
     more = f"; and {len(violations) - LISTED_MAX} more" if len(violations) > LISTED_MAX else ""
@@ -305,12 +319,15 @@ async def check_paths(
     )
 
 
-def _violations(
-    plans: Sequence[Plan], path: str, names: frozenset[str], *, is_committed: bool
-) -> Iterator[tuple[Plan, str]]:
+def _first_violation(
+    plans: Sequence[Plan], path: str, names: frozenset[str], *, is_committed: bool, is_deleted: bool
+) -> tuple[Plan, str] | None:
     for plan in plans:
+        if is_deleted and is_within(path, plan.keep):
+            return plan, f"{path} may not be deleted or renamed"
         if why := plan.violation(path, names, is_committed=is_committed):
-            yield plan, why
+            return plan, why
+    return None
 
 
 async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
@@ -396,7 +413,9 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
-    if not phases and not agents and args["files"] is None:
+    keep = ["**"] if args["no_delete"] else []
+    keep += parse_patterns(",".join(args["keep"])) if args["keep"] else []
+    if not (phases or agents or keep) and args["files"] is None:
         raise UsageError(
             "the plan has no rules on which files tasks may change",
             hint="add one: --phase 'build: src/**, tests/**'",
@@ -425,8 +444,9 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     writes += [
         SetRegister(plan_id, NS_PLAIN, "title", checked_title(title)),
         SetRegister(plan_id, NS_WORK, "status", "active"),
-        SetRegister(plan_id, NS_PLAN, "rules", from_json(rules)),
+        SetRegister(plan_id, NS_PLAN, "rules", from_json({**rules, "keep": keep})),
         SetRegister(plan_id, NS_PLAN, "phase", first),
+        *guard_writes(context, plan_id),
     ]
     await context.submit(writes)
     return _plan_view(context, subtree)
@@ -472,6 +492,7 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
         "agents": [{"name": scope.name, "files": list(scope.files)} for scope in plan.agents],
         "files_max": plan.files_max,
         "auto": plan.is_auto,
+        "keep": list(plan.keep),
     }
 
 
@@ -516,5 +537,7 @@ async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
     task = resolve(context.node.replica, args["on"]) if args["on"] else None
     folder = args["folder"] or "/"
     files = {path: in_repository(folder, path) for path in args["paths"]}
-    await check_paths(context, [path for path in files.values() if path is not None], task)
+    deleted = set(filter(None, (in_repository(folder, path) for path in args["deleted"])))
+    paths = dict.fromkeys(filter(None, (*files.values(), *sorted(deleted))))
+    await check_paths(context, list(paths), task, deleted=deleted)
     return [{"path": path, "file": file} for path, file in files.items()]

@@ -1,4 +1,4 @@
-"""The steps of a lander that decide whether a delivery may be pushed."""
+"""The operations that decide who may land, and whether a delivery may be pushed."""
 
 from __future__ import annotations
 
@@ -28,6 +28,21 @@ POLICY_STEPS: Final = (
         effect="write",
         needs="WRITE",
         errors=((4, "it is not waiting to be merged"), (6, "permission denied")),
+        is_command=False,
+    ),
+    Operation(
+        "lander_appoint",
+        f"{_PACKAGE}.role:appoint",
+        (
+            Argument("repository", required=True, bytes_max=256, help="Its first commit."),
+            Argument("branch", required=True, bytes_max=256, help="The target branch."),
+            Argument("who", required=True, bytes_max=256, help="The member's name or id."),
+        ),
+        "Let a member take the lander's role for a branch that a gate or plan protects.",
+        answer="`name, needs_take_over`",
+        effect="write",
+        needs="APPROVE",
+        errors=((3, "no such member"), (6, "permission denied")),
         is_command=False,
     ),
     Operation(

@@ -56,6 +56,16 @@ FAMILY: Final = Family(
                     help="The maximum number of files that one task may change.",
                 ),
                 Argument(
+                    "no_delete", "flag", default=False, help="Forbid deleting or renaming files."
+                ),
+                Argument(
+                    "keep",
+                    "texts",
+                    default=(),
+                    value="FILES",
+                    help="Forbid deleting or renaming these files: 'tests/**'. Repeatable.",
+                ),
+                Argument(
                     "auto",
                     "flag",
                     default=False,
@@ -122,6 +132,13 @@ FAMILY: Final = Family(
             "mesh.features.policy.plans:check",
             (
                 Argument("paths", "texts", required=True, place="PATH", help="The files to check."),
+                Argument(
+                    "deleted",
+                    "texts",
+                    default=(),
+                    value="PATH",
+                    help="A file that the change deletes or renames. Repeatable.",
+                ),
                 _ON._replace(
                     help=(
                         "The task whose file restrictions to check against. Default: the tasks "

@@ -119,3 +119,16 @@ async def test_plan_alert_is_not_a_machine_alert(tmp_path: Path) -> None:
         await mesh.do("plan_add", phase=PHASES)
         assert await refusal(mesh, repository(tmp_path), "src/a.py")
         assert stale_alert_writes(mesh.context.node) == []
+
+
+@pytest.mark.parametrize(
+    ("rules", "kept"), [({"no_delete": True}, 2), ({"keep": ["tests/**", "*.md"]}, 1)]
+)
+async def test_a_plan_can_forbid_deleting_files(tmp_path: Path, rules: dict, kept: int) -> None:
+    async with single_node(tmp_path) as mesh:
+        change = {"paths": ["src/a.py", "tests/a.py"], "folder": str(repository(tmp_path))}
+        await mesh.do("plan_add", **rules)
+        await mesh.do("plan_check", **change)
+        with pytest.raises(PlanViolation) as refused:
+            await mesh.do("plan_check", **change, deleted=change["paths"])
+        assert refused.value.message.count("may not be deleted") == kept
