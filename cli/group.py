@@ -55,6 +55,10 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
     "Work": {
         "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
         "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
+        "sandbox": (
+            "cli.commands.sandbox:sandbox",
+            "Run a command confined, as `mesh work --sandbox` would.",
+        ),
         "drain": (
             "cli.commands.work:drain",
             "Let `mesh work` finish its running tasks and exit.",

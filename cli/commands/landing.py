@@ -16,6 +16,7 @@ from cli.output import landing as output
 from cli.parsing.options import command
 from cli.worker.appointment import appoint_lander
 from cli.worker.git_options import git_options
+from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from mesh.core.errors import (
     Conflict,
     LocalError,
@@ -41,6 +42,7 @@ POLL_S: Final = 1.0
 @command("land")
 @click.argument("branch")
 @git_options
+@sandbox_options
 @click.option(
     "--watch/--until-empty",
     default=None,
@@ -82,10 +84,12 @@ def land(
     commits travel as files that every member can read. The local BRANCH follows by fast-forward,
     unless it is checked out with uncommitted changes.
     """
+    sandbox = SandboxOptions.take(options)
     settings, repository = GitSettings(**options), Repository.open(Path.cwd())
     if appoint is not None:
         return appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
+    sandbox.start(connection)
     if app.is_json:
         connection = evolve(connection, echo=connection.note)
     with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):

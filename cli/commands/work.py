@@ -20,6 +20,7 @@ from cli.client.link import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.git_options import git_options
+from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -71,6 +72,7 @@ _REPEAT_S: Final = 1.0
 )
 @git_options
 @agent_options
+@sandbox_options
 @click.option(
     "--until-empty", is_flag=True, help="Exit when no task is ready, claimed or deferred."
 )
@@ -100,7 +102,7 @@ def work(
     With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
     check output are attached to it, where every member can read them.
     """
-    agents = AgentOptions.take(more)
+    agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
     if checks and agents.agent:
         raise UsageError(
@@ -113,6 +115,7 @@ def work(
         show_dry_run(app, agents.driver(app, words, model), {"under": under, "skills": skills})
         return 0
     connection = connect(app)
+    sandbox.start(connection, agents.agent)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
     if agents.agent not in PROFILES:
@@ -127,7 +130,7 @@ def work(
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
-    toolkit = Toolkit(driver, workspace, environment)
+    toolkit = sandbox.equip(Toolkit(driver, workspace, environment), words)
     worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing)
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})

@@ -11,6 +11,7 @@ from mesh.core.inputs import EVENTUAL
 from mesh.core.writes import Write
 from mesh.node.node import Node
 from mesh.node.services import Services
+from mesh.operations.attempt_scope import AttemptToken, is_memory
 from mesh.operations.guards import guards
 from mesh.operations.token_scope import is_within, outside_subtree_error
 from mesh.operations.tokens import Token
@@ -72,7 +73,10 @@ class Context:
     def can_see(self, worknode_id: WorknodeId) -> bool:
         """Whether the caller may read an item. Only an API token for one subtree limits that."""
         root = id_bytes(self.token.under) if self.token and self.token.under else None
-        return root is None or is_within(self.node.replica.store, worknode_id, root)
+        if root is None or is_within(self.node.replica.store, worknode_id, root):
+            return True
+        store = self.node.replica.store
+        return isinstance(self.token, AttemptToken) and is_memory(store, worknode_id)
 
     def warn(self, text: str) -> None:
         """Add a warning that is sent to the caller together with the call's successful result."""

@@ -15,6 +15,12 @@ from capability.ids import TRASH, WorknodeId, session_id
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, UsageError
 from mesh.core.writes import AddToSet, Create, Move, RemoveFromSet, SetMulti, SetRegister, Write
+from mesh.operations.attempt_scope import (
+    AttemptToken,
+    check_writes,
+    confined_arguments,
+    has_own_default,
+)
 from mesh.operations.spec import Operation
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.tokens import Token, Tokens
@@ -40,15 +46,18 @@ def scoped_arguments(
     token = context.token
     if token is None:
         return args
-    require_valid_token(context)
-    require_operation_allowed(token, operation, args, outer=context.operation)
+    if isinstance(token, AttemptToken):
+        args = confined_arguments(context.node.replica, token, operation, args)
+    else:
+        require_valid_token(context)
+        require_operation_allowed(token, operation, args, outer=context.operation)
     args = {**args, "session": token.session}
     if not token.is_browser and "all" not in token.may:
         args.pop("person", None)
     if not token.under:
         return args
     names = operation.subtree or ()
-    if names and args[names[0]] in (None, ""):
+    if names and args[names[0]] in (None, "") and not has_own_default(token, operation):
         args[names[0]] = token.under
     for name in names:
         value = args[name]
@@ -60,7 +69,7 @@ def scoped_arguments(
 def require_valid_token(context: Context) -> None:
     """Raise Denied if the caller's API token has expired, or the token or its agent is revoked."""
     node, token = context.node, context.token
-    if token is None:
+    if token is None or isinstance(token, AttemptToken):
         return
     if not tokens_of(node).is_valid(token, node.now().wall_ms):
         raise Denied(
@@ -144,6 +153,10 @@ def parent_before_trash(store: Store, worknode_id: WorknodeId) -> WorknodeId | N
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """Refuse writes that change or link to items outside the subtree of the caller's API token."""
     token, store = context.token, context.node.replica.store
+    if isinstance(token, AttemptToken):
+        check_writes(context, token, writes)
+        # That has checked where items are created, which may be outside what the token can read.
+        writes = [write for write in writes if not isinstance(write, Create)]
     if token is not None and token.under:
         for write in writes:
             for worknode_id in _affected(write):

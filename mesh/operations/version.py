@@ -5,6 +5,7 @@ from typing import Final
 from mesh.core.version import VERSION
 
 __all__ = [
+    "CONFINE",
     "JSON_TYPE",
     "LINES_TYPE",
     "OPERATIONS_PATH",
@@ -19,6 +20,8 @@ SCHEMA_VERSION: Final = 1
 VERSION_HEADER: Final = "Mesh-Version"
 #: The URL prefix of operations.
 OPERATIONS_PATH: Final = "/v1/op/"
+#: The request that confines the rest of a connection to the authority of one task.
+CONFINE: Final = "confine"
 #: Media types: one JSON document, or one per line.
 JSON_TYPE: Final = "application/json"
 LINES_TYPE: Final = "application/x-ndjson"

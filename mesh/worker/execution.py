@@ -23,7 +23,9 @@ from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
+from mesh.worker import confinement
 from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
+from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.process import SupervisedProcess
 from mesh.worker.protocols import (
@@ -53,6 +55,7 @@ _CALL_S_MAX: Final = 5.0
 #: own signal before it believes an exit code.
 _SIGNAL_DELAY_S: Final = 0.02
 _NOTE_CHARACTERS_MAX: Final = 500
+_REFUSALS_MAX: Final = 3
 _VARIABLE_CHARACTERS_MAX: Final = 4_096
 #: `40%` or `progress: 40 % reading`, at the start of a line.
 _PROGRESS: Final = re.compile(
@@ -67,13 +70,15 @@ class Toolkit:
     The objects that a worker uses for every task.
 
     *driver* chooses the command, *workspace* provides its directory, and *watchdog* kills it if the
-    worker dies. *environment* has extra variables for every command.
+    worker dies. *environment* has extra variables for every command. A command that *is_trusted*
+    is never confined.
     """
 
     driver: Driver
     workspace: Workspace
     environment: Mapping[str, str] = field(factory=dict)
     watchdog: Watchdog = field(factory=Watchdog)
+    is_trusted: bool = False
 
 
 @define(eq=False)
@@ -94,6 +99,7 @@ class Execution:
     #: Events from the helper threads.
     _events: SimpleQueue[Event] = field(factory=SimpleQueue)
     _ended: threading.Event = field(factory=threading.Event)
+    _cell: Cell = field(factory=Cell)
     _progress: dict[str, Any] | None = None
     _progress_sent: dict[str, Any] | None = None
 
@@ -111,7 +117,7 @@ class Execution:
         self._send_progress()
         self._check_claim(finished=True)
         self._take_events()
-        report = self._masked(self._attempt.report())
+        report = self._masked(self._with_refusals(self._attempt.report()))
         if checkout is None:
             return report
         try:
@@ -128,6 +134,13 @@ class Execution:
 
     def _masked(self, report: Report) -> Report:
         return evolve(report, text=self._masker.mask(report.text))
+
+    def _with_refusals(self, report: Report) -> Report:
+        """Add the hosts that the sandbox has refused last to the reason for a failure."""
+        if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
+            return report
+        lines = (line for line in self._cell.refusals()[-_REFUSALS_MAX:] if line not in report.text)
+        return evolve(report, text="\n".join((report.text, *lines)))
 
     def _explain(self, error: Exception) -> Report:
         match error:
@@ -182,7 +195,7 @@ class Execution:
                 except Exception as error:  # noqa: BLE001 - the command has to be ended first
                     self._handle(Aborted(self._explain(error)))
 
-            with self._checkpointing(checkout):
+            with self._confining(checkout, log), self._checkpointing(checkout):
                 exit_code = self._run_command(command, checkout, environment, on_output)
                 while (follow_up := self._follow_up(run, exit_code)) is not None:
                     exit_code = self._run_command(follow_up, checkout, environment, on_output)
@@ -199,6 +212,16 @@ class Execution:
         self._handle(Output())
         is_open = not self._should_terminate() and self._attempt.claim is ClaimState.HELD
         return command if is_open else None
+
+    @contextmanager
+    def _confining(self, checkout: Checkout, log: LogWriter) -> Iterator[None]:
+        connection = self.connection
+        seat = Seat(connection.session, connection.process.text(), self.assignment.task["id"])
+        rules = confinement.UNCONFINED if self.toolkit.is_trusted else confinement.current()
+        with rules.cell(checkout.folder, seat) as self._cell:
+            yield
+            for line in self._cell.refusals():
+                log.write(self._masker.mask(f"mesh: {line}\n"))
 
     @contextmanager
     def _checkpointing(self, checkout: Checkout) -> Iterator[None]:
@@ -219,8 +242,9 @@ class Execution:
     ) -> int:
         session, watchdog = self.connection.session, self.toolkit.watchdog
         watchdog.guard(session)
+        argv, environment = self._cell.command(command.argv, environment)
         process = SupervisedProcess(
-            command.argv,
+            argv,
             folder=checkout.folder,
             environment=environment,
             marker=session,
@@ -237,7 +261,7 @@ class Execution:
         finally:
             exit_code = process.terminate()
             watchdog.guard(session)
-        return exit_code
+        return self._cell.exit_code(exit_code)
 
     def _environment(self, command: Command, checkout: Checkout) -> dict[str, str]:
         task: Mapping[str, Any] = self.assignment.task

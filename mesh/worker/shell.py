@@ -14,6 +14,7 @@ from attrs import field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
+from mesh.worker import confinement
 from mesh.worker.plain import Tail
 from mesh.worker.process import REDIRECTING, SupervisedProcess
 from mesh.worker.protocols import Stream
@@ -90,14 +91,24 @@ class Shell:
                 echo(text)
 
         self._watchdog.guard(marker)
-        process = SupervisedProcess(
-            argv,
-            folder=folder,
-            environment=environment,
-            marker=marker,
-            on_output=on_output,
-            keeps_terminal=echo is not None,
-        )
+        with confinement.current().cell(folder) as cell:
+            argv, environment = cell.command(argv, environment)
+            process = SupervisedProcess(
+                argv,
+                folder=folder,
+                environment=environment,
+                marker=marker,
+                on_output=on_output,
+                keeps_terminal=echo is not None,
+            )
+            code = self._wait(process, marker)
+            for line in cell.refusals():
+                on_output("stderr", f"mesh: {line}\n")
+        if self.stopping.is_set():
+            raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
+        return ShellResult(command, code and cell.exit_code(code), mask(output.text()))
+
+    def _wait(self, process: SupervisedProcess, marker: str) -> int | None:
         deadline_s, has_exited = time.monotonic() + self.timeout_s, False
         try:
             self._watchdog.guard(marker, process.leader)
@@ -106,9 +117,7 @@ class Shell:
         finally:
             code = process.terminate()
             self._watchdog.guard(marker)
-        if self.stopping.is_set():
-            raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
-        return ShellResult(command, code if has_exited else None, mask(output.text()))
+        return code if has_exited else None
 
     def close(self) -> None:
         self._watchdog.close()

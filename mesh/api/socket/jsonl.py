@@ -7,6 +7,8 @@ The JSON Lines protocol, in which each request and each response is one line.
 With `"tell": true`, streamed items precede the response as {"told": …} lines. An error carries its
 HTTP `status`. Requests on one connection are answered in order. This protocol exists because HTTP
 costs several times as much as most operations.
+
+The request `confine` limits all later ones on its connection; see `mesh.operations.attempt_scope`.
 """
 
 from __future__ import annotations
@@ -29,9 +31,10 @@ from mesh.api.calls import (
     with_status,
 )
 from mesh.core.errors import MeshError, UsageError
-from mesh.operations.envelope import dump, failure, status_of
+from mesh.operations.attempt_scope import AttemptToken, attempt_token
+from mesh.operations.envelope import dump, failure, status_of, success
 from mesh.operations.spec import Operation
-from mesh.operations.version import VERSION
+from mesh.operations.version import CONFINE, VERSION
 
 _READ_BYTES: Final = 64 * 1024
 #: The allowance for the rest of a request besides its arguments.
@@ -60,6 +63,7 @@ class JsonLinesConnection:
     buffer: bytearray
     #: Whether no call is in progress, so that shutdown need not wait for it.
     is_idle: bool = field(default=True, init=False)
+    _token: AttemptToken | None = field(default=None, init=False)
 
     async def serve(self) -> None:
         """Respond to requests in order until the client disconnects or the node stops."""
@@ -87,6 +91,10 @@ class JsonLinesConnection:
                 "the request is not a JSON object",
                 hint='send one per line, such as {"op": "status"}',
             )
+        if request.get("op") == CONFINE and self._token is None:
+            self._token = attempt_token(self.calls.node.replica, request.get("arguments"))
+            await self._send(success({"under": self._token.under}), 200)
+            return
         operation = operation_of(request.get("op"))
         if operation.bytes_max <= LARGE_BYTES:
             slots.enter_context(self.calls.slot(operation))
@@ -94,7 +102,7 @@ class JsonLinesConnection:
         if request.get("tell") is True:
             await self._stream(operation, args)
         else:
-            await self._send(*await self.calls.call(operation, args))
+            await self._send(*await self.calls.call(operation, args, self._token))
 
     async def _send(self, document: dict[str, Any], status: int) -> None:
         await self.stream.send_all(dump({**with_status(document, status), "version": VERSION}))
@@ -116,7 +124,7 @@ class JsonLinesConnection:
                     await trio.lowlevel.checkpoint()
 
             nursery.start_soon(cancel_on_disconnect)
-            response = await self.calls.stream(operation, args, send_item)
+            response = await self.calls.stream(operation, args, send_item, self._token)
             nursery.cancel_scope.cancel()
         if response is not None:
             await self._send(*response)

@@ -7,7 +7,7 @@ import re
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -16,6 +16,7 @@ from attrs import evolve, field, frozen
 
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.observe.process_tree import WORKER_MARKER
+from mesh.worker import confinement
 from mesh.worker.process import REDIRECTING
 
 GIT: Final = shutil.which("git") or "git"
@@ -62,6 +63,8 @@ class Git:
 
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)
+    #: Whether commands have written the folder's files, so that git is confined like them.
+    is_worktree: bool = False
 
     def __call__(self, *arguments: str, stdin: str = "") -> str:
         """
@@ -88,7 +91,8 @@ class Git:
 
         If the worktree is damaged, they fail instead of acting on the enclosing repository.
         """
-        return Git(worktree, {**self.environment, "GIT_CEILING_DIRECTORIES": str(worktree.parent)})
+        ceiling = {"GIT_CEILING_DIRECTORIES": str(worktree.parent)}
+        return Git(worktree, {**self.environment, **ceiling}, is_worktree=True)
 
     def using(self, **variables: str) -> Git:
         return evolve(self, environment={**self.environment, **variables})
@@ -102,14 +106,24 @@ class Git:
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         # Git finishes its step if the worker is killed: killing it too would leave lock files.
         inherited.pop(WORKER_MARKER, None)
+        environment = {**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment}
+        rules = confinement.current() if self.is_worktree else confinement.UNCONFINED
+        with rules.git_cell(self.folder, arguments) as cell:
+            command = cell.command((GIT, "-C", str(self.folder), *arguments), environment)
+            result = self._run(*command, stdin, timeout_s)
+        return evolve(result, errors="\n".join((*cell.refusals(), result.errors)))
+
+    def _run(
+        self, argv: Sequence[str], variables: Mapping[str, str], stdin: str, timeout_s: float | None
+    ) -> Result:
         try:
             # In a session of its own, git cannot prompt, and Ctrl-C does not cut a step short.
             process = subprocess.Popen(  # noqa: S603 - callers validate what comes from tasks
-                (GIT, "-C", str(self.folder), *arguments),
+                argv,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                env={**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment},
+                env=variables,
                 start_new_session=True,
             )
         except FileNotFoundError:

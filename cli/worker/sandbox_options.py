@@ -1,0 +1,130 @@
+"""The options that confine the commands of `mesh work` and `mesh land`."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from attrs import asdict, evolve, frozen
+from click.core import ParameterSource
+
+from cli.worker.repository_option import RepositoryOption
+from mesh.core.errors import MeshError, NotFound, Precondition, UsageError
+from mesh.operations.version import CONFINE
+from mesh.worker.git.process import Git
+
+if TYPE_CHECKING:
+    from mesh.storage.home import Home
+    from mesh.worker.connection import Connection
+    from mesh.worker.execution import Toolkit
+
+#: How a worker passes these options to `mesh gate check`.
+_INHERITED: Final = "MESH_SANDBOX_OPTIONS"
+
+wrap_option: Final = click.option(
+    "--wrap",
+    cls=RepositoryOption,
+    metavar="COMMAND",
+    help="Confine with another tool, such as a container, by putting COMMAND before each command.",
+)
+_sandbox_option: Final = click.option(
+    "--sandbox/--no-sandbox",
+    cls=RepositoryOption,
+    default=False,
+    help="Confine agents, checks and hooks to their worktree, task and listed hosts, with "
+    "bubblewrap. `mesh sandbox` tries the policy.",
+)
+
+
+def sandbox_options(command: Callable[..., Any]) -> Any:
+    """Add the click options --sandbox and --wrap to *command*."""
+    return _sandbox_option(wrap_option(command))
+
+
+@frozen
+class SandboxOptions:
+    """How to confine commands: with bubblewrap, with the tool *wrap*, or not at all."""
+
+    sandbox: bool = False
+    wrap: str | None = None
+
+    @classmethod
+    def take(cls, options: dict[str, Any]) -> SandboxOptions:
+        """Remove these options from click's keyword arguments. A typed one beats a setting."""
+        sandbox, wrap = options.pop("sandbox"), options.pop("wrap")
+        source = click.get_current_context().get_parameter_source
+        if source("sandbox") is not ParameterSource.COMMANDLINE:
+            return cls(sandbox, wrap)
+        if source("wrap") is ParameterSource.COMMANDLINE:
+            raise UsageError(
+                "--wrap replaces bubblewrap, so it cannot be combined with --sandbox or "
+                "--no-sandbox",
+                hint="pass only one of them",
+            )
+        return cls(sandbox)
+
+    @classmethod
+    def of_gates(cls) -> SandboxOptions:
+        """Return the options of the worker that runs this command, or else of git's settings."""
+        if "MESH_CONFINED" in os.environ:
+            return cls()
+        if _INHERITED in os.environ:
+            return cls(**json.loads(os.environ[_INHERITED]))
+        git = Git(Path.cwd())
+        flag = git.run("config", "--type=bool", "--default=false", "mesh.sandbox").output
+        return cls(flag != "false\n", git.run("config", "mesh.wrap").output.strip() or None)
+
+    @property
+    def is_on(self) -> bool:
+        return self.sandbox or bool(self.wrap)
+
+    def equip(self, toolkit: Toolkit, words: Sequence[str]) -> Toolkit:
+        """
+        Return *toolkit*, adapted if the worker's command is `mesh gate check`.
+
+        That command fetches and gives a verdict, so it runs outside and confines the gates itself.
+        """
+        # A relative path could name a file that an agent has written.
+        is_ours = len(words) > 2 and re.fullmatch(r"(/.*/)?mesh", words[0])
+        if not is_ours or ("gate", "check") not in (words[1:3], words[3:5]):
+            return toolkit
+        environment = {**toolkit.environment, _INHERITED: json.dumps(asdict(self))}
+        return evolve(toolkit, environment=environment)
+
+    def enforce(self, home: Home, agent: str | None = None) -> AbstractContextManager[None]:
+        """Confine the commands that start in the block. Raises Precondition if that fails."""
+        if not self.is_on:
+            return nullcontext()
+        from mesh.worker.sandbox.setup import confining, open_sandbox  # noqa: PLC0415 - 30 ms
+
+        return confining(open_sandbox(home, Path.cwd(), wrap=self.wrap, agent=agent), Path.cwd())
+
+    def start(self, connection: Connection, agent: str | None = None) -> None:
+        """Confine a worker until the click command ends, or warn that its *agent* is unconfined."""
+        context = click.get_current_context()
+        if self.is_on:
+            _require_confining_node(connection)
+            context.with_resource(self.enforce(connection.home, agent))
+        elif agent and context.get_parameter_source("sandbox") is ParameterSource.DEFAULT:
+            connection.note(
+                "the agent runs unconfined, with your files, credentials and this node's key; add "
+                "--sandbox, or --no-sandbox to hide this note"
+            )
+
+
+def _require_confining_node(connection: Connection) -> None:
+    try:
+        connection.call(CONFINE, {"node": "/", "process": ""})
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        raise Precondition(
+            "the running node is older than this command, and cannot confine a command's socket",
+            hint="restart it: mesh down, then mesh up",
+        ) from None

@@ -1,0 +1,156 @@
+"""
+The authority of a confined command: it reads its project, and acts on its own task.
+
+A worker relays the command's connections to the node, and starts each with a `confine` request. The
+node then treats the connection as an `AttemptToken`, on top of the rules for any token that is
+confined to a subtree. Nothing is stored, so an attempt outlasts a restart of the node, and its
+authority ends with its socket.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from capability.ids import WorknodeId
+from crdt.classes import frozen
+from mesh.core.errors import Denied, UsageError
+from mesh.core.writes import Create, Move, SetRegister, Write
+from mesh.operations.spec import Operation
+from mesh.operations.tokens import Token
+from mesh.worknode.folders import folder_named
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.text import id_text
+from mesh.worknode.view import kind_of
+
+if TYPE_CHECKING:
+    from mesh.operations.context import Context
+    from mesh.replica.replica import Replica
+
+_MEMORY_FOLDER: Final = "memory"
+#: Operations that write nothing themselves, although they are not plain reads of a subtree.
+_READS: Final = frozenset({"mcp", "hook", "watch", "gate_check"})
+#: Operations whose `node` must be the task itself.
+_ON_TASK: Final = frozenset({"claim", "progress", "done", "fail", "release", "ask", "file_upload"})
+#: Operations that can write any field, and are therefore judged by their writes.
+_EDITS: Final = frozenset({"create", "update", "edit", "comment", "dep_add"})
+_MEMORY: Final = frozenset({"remember", "decide", "error_add"})
+#: Arguments that would claim other work, skip a rule, or speak for the worker.
+_FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force")
+#: The instructions of the task itself stay as they were, because its review relies on them.
+_TASK_FIELDS: Final = frozenset({"comments", "notes", "depends_on", "related"})
+_SUBTASK_FIELDS: Final = _TASK_FIELDS | {
+    *("title", "description", "design", "acceptance_criteria"),
+    *("priority", "due", "type", "labels", "discovered_from"),
+}
+
+
+@frozen
+class AttemptToken(Token):
+    """The token of one confined attempt. Without a *task* it can only read."""
+
+    task: WorknodeId | None = None
+    #: The worker's process. Process ids inside a sandbox mean nothing to the node.
+    process: str = ""
+
+    def allows(self, operation: Operation, args: object) -> bool:  # noqa: ARG002
+        is_read = operation.effect == operation.may == "read" and operation.subtree is not None
+        acts = self.task is not None and operation.name in _ON_TASK | _EDITS | _MEMORY
+        return is_read or acts or operation.name in _READS
+
+
+def attempt_token(replica: Replica, request: object) -> AttemptToken:
+    """
+    Return the token for a `confine` request, which names a `session`, `process` and `node`.
+
+    Its subtree is the nearest project that contains the node, or else the whole tree.
+    """
+    names = ("session", "process", "node")
+    if not isinstance(request, dict) or not all(isinstance(request.get(n), str) for n in names):
+        raise UsageError("confine needs session, process and node", hint="pass each as text")
+    store, item = replica.store, resolve(replica, request["node"])
+    lineage = (item, *ancestors_of(store, item))
+    project = next((other for other in lineage if kind_of(store, other) == "project"), store.root)
+    task = item if kind_of(store, item) in CLAIMABLE else None
+    session = request["session"]
+    return AttemptToken(
+        "sandbox", "", session, (), 0, 0, id_text(project), task, request["process"]
+    )
+
+
+def is_memory(store: Store, worknode_id: WorknodeId) -> bool:
+    """Whether an item is the folder of the shared memory, or a record in it."""
+    return folder_named(store, _MEMORY_FOLDER) in (worknode_id, store.parent(worknode_id))
+
+
+def confined_arguments(
+    replica: Replica, token: AttemptToken, operation: Operation, args: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Return the arguments with which a confined command's call runs. Raises Denied."""
+    name = operation.name
+    if not token.allows(operation, args):
+        raise _denied(f"use {name}")
+    for argument in _FORBIDDEN:
+        if args.get(argument) not in (None, False, ()):
+            raise _denied(f"use {name} with {argument}")
+    if name in _ON_TASK:
+        named = args["node"] if isinstance(args["node"], tuple) else (args["node"],)
+        if any(resolve(replica, reference) != token.task for reference in named):
+            raise _denied(f"use {name} on another task")
+    fixed: dict[str, Any] = {"process": token.process, "others": (), "branch": None}
+    if name != "hook":
+        fixed["folder"] = None
+    if name == "create" and token.task is not None:
+        fixed["under"] = args["under"] or id_text(token.task)
+    return {**args, **{key: value for key, value in fixed.items() if key in args}}
+
+
+def has_own_default(token: Token, operation: Operation) -> bool:
+    """Whether an omitted place means the shared memory, rather than the token's subtree."""
+    return isinstance(token, AttemptToken) and operation.name in _MEMORY
+
+
+def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write]) -> None:
+    """Raise Denied unless a confined command may make these writes."""
+    store, operation = context.node.replica.store, context.operation
+    for write in writes:
+        item = write.parent if isinstance(write, Create) else write.node
+        # An item that does not exist yet is created by this batch, whose Create is checked.
+        is_own = not store.exists(item) or token.task in (item, *ancestors_of(store, item))
+        if not is_own and not (operation in _MEMORY and _writes_memory(store, write, item)):
+            raise _denied("change anything outside its task")
+        if operation in _EDITS:
+            _check_edit(store, token, write)
+
+
+def _writes_memory(store: Store, write: Write, item: WorknodeId) -> bool:
+    is_folder = isinstance(write, Create) and write.shared_key == _MEMORY_FOLDER.encode()
+    return is_memory(store, item) or (is_folder and item == store.root)
+
+
+def _check_edit(store: Store, token: AttemptToken, write: Write) -> None:
+    if isinstance(write, Create):
+        if write.kind not in CLAIMABLE:
+            raise _denied(f"create a {write.kind}")
+        return
+    if isinstance(write, Move):
+        raise _denied("move an item")
+    if store.exists(write.node) and kind_of(store, write.node) not in CLAIMABLE:
+        raise _denied(f"edit a {kind_of(store, write.node)}")
+    if isinstance(write, SetRegister) and (write.ns, write.name) == STATUS:
+        if write.node != token.task or write.value not in ("blocked", "in_progress"):
+            raise _denied(f"set the status to {write.value!r:.40}")
+        return
+    name = getattr(write, "name", "status")
+    if name not in (_TASK_FIELDS if write.node == token.task else _SUBTASK_FIELDS):
+        raise _denied(f"change the field {name!r:.60} of this task")
+
+
+def _denied(action: str) -> Denied:
+    return Denied(
+        f"a confined command cannot {action}",
+        hint="it can read its project, comment on its task, add subtasks, ask, remember and finish",
+    )

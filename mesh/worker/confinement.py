@@ -1,0 +1,73 @@
+"""
+Where a worker's commands meet their confinement, if they have one.
+
+`Execution`, `Shell` and `Git` start each command in a `Cell`. The confinement belongs to the whole
+process, so that no runner can be built without it. `mesh.worker.sandbox` implements it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+
+from attrs import frozen
+
+
+@frozen
+class Seat:
+    """The identity with which a confined command calls the node; *node* is its task."""
+
+    session: str
+    process: str
+    node: str
+
+
+class Cell:
+    """The surroundings of one or more commands in one folder. This class restricts nothing."""
+
+    def command(
+        self, argv: Sequence[str], environment: Mapping[str, str]
+    ) -> tuple[Sequence[str], Mapping[str, str]]:
+        """Return the command line and the environment that run *argv* in this cell."""
+        return argv, environment
+
+    def refusals(self) -> list[str]:
+        """Return a line for each host that was refused so far, oldest first."""
+        return []
+
+    def exit_code(self, code: int) -> int:
+        """Return the command's own exit code, which is negative after a signal."""
+        return code
+
+
+class Confinement:
+    """Makes cells. This class restricts nothing."""
+
+    #: What a confined agent needs to know; part of its prompt.
+    briefing = ""
+
+    def cell(self, folder: Path, seat: Seat | None = None) -> AbstractContextManager[Cell]:  # noqa: ARG002
+        """Open a cell for a task's command, or without a *seat* for a check, set-up or hook."""
+        return nullcontext(Cell())
+
+    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:  # noqa: ARG002
+        """Open a cell for one of the worker's own git commands in the worktree *folder*."""
+        return nullcontext(Cell())
+
+
+UNCONFINED = Confinement()
+_current = [UNCONFINED]
+
+
+def current() -> Confinement:
+    return _current[0]
+
+
+def is_confined() -> bool:
+    return current() is not UNCONFINED
+
+
+def enforce(confinement: Confinement) -> None:
+    """Make *confinement* that of every thread of this process, even of one that outlives it."""
+    _current[0] = confinement

@@ -1,0 +1,249 @@
+"""`--sandbox`: cells that bubblewrap builds from nothing."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from attrs import define, field, frozen
+
+from mesh.core.errors import Precondition
+from mesh.worker.confinement import Cell
+from mesh.worker.git.process import Git
+from mesh.worker.sandbox import mounts
+from mesh.worker.sandbox.git_view import GitView, config_text, git_settings
+from mesh.worker.sandbox.hosts import Host
+from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.mounts import Mount
+from mesh.worker.sandbox.policy import CERTIFICATES
+from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts, subcommand
+
+#: The proxy's port in a cell. Tests and development servers are unlikely to want it.
+_PROXY_PORT: Final = 18_631
+_PORTS: Final = Path("/run/mesh/ports.sock")
+#: The user id that root has in a cell. Programs expect powers of id 0 that it lacks there.
+_USER: Final = 1_000
+_ISOLATION: Final = (
+    *("--unshare-all", "--unshare-user", "--cap-drop", "ALL", "--die-with-parent", "--new-session"),
+    *("--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--dir", "/var/tmp"),  # noqa: S108
+)
+#: Tools whose cache is not in `~/.cache` by default.
+_CACHES: Final = {
+    "npm_config_cache": "npm",
+    "CARGO_HOME": "cargo",
+    "GOMODCACHE": "go-modules",
+    "GRADLE_USER_HOME": "gradle",
+}
+#: If bubblewrap died of SIGTERM, the command would be killed without its time to clean up.
+_IGNORING_SIGTERM: Final = ("/bin/sh", "-c", 'trap "" TERM; exec "$@"', "sh")
+_SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGSEGV, signal.SIGTERM)
+
+
+def find_bubblewrap() -> str:
+    """Return the path of bubblewrap. Raises Precondition."""
+    if (program := shutil.which("bwrap")) is None:
+        raise Precondition(
+            "--sandbox needs bubblewrap, which this machine does not have",
+            hint="install the package bubblewrap (Linux only), or confine with --wrap COMMAND",
+        )
+    return program
+
+
+@define(eq=False)
+class Bubblewrap(Sandbox):
+    """Confines commands with the bubblewrap at *program*."""
+
+    program: str
+    _base: list[Mount] = field(init=False)
+    _views: list[GitView] = field(factory=list, init=False)
+
+    briefing = (
+        "You work in a sandbox: only this folder, /tmp and ~/.cache are writable, and only listed "
+        "hosts are reachable. Of your git changes, only the current branch is kept. If you need "
+        "something that the sandbox refuses, say so instead of working around it."
+    )
+
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        programs = mounts.installations(os.environ.get("PATH", ""), Path.home())
+        certificates = (Path(os.environ.get(name, "")) for name in CERTIFICATES)
+        self._base = [
+            *mounts.system(),
+            *map(Mount, programs),
+            *(Mount(path) for path in certificates if path.is_absolute() and path.is_file()),
+            *map(Mount, self.policy.readable),
+            *(Mount(path, "write") for path in self.policy.writable),
+            *self._accounts(),
+        ]
+
+    def _accounts(self) -> list[Mount]:
+        """Return account files that name the user, even one from a directory service."""
+        user, group = (_USER, _USER) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+        name = os.environ.get("USER") or "user"
+        lines = {"passwd": f"{user}:{group}::{Path.home()}:/bin/sh", "group": f"{group}:"}
+        found = []
+        for file, line in lines.items():
+            with suppress(OSError):
+                others = Path("/etc", file).read_bytes()
+                (self._files / file).write_bytes(os.fsencode(f"{name}:x:{line}\n") + others)
+                found.append(Mount(Path("/etc", file).resolve(), source=self._files / file))
+        return found
+
+    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:
+        # A checkpoint includes what the running command has committed.
+        for view in list(self._views):
+            if view.layout.top == folder:
+                view.take_back()
+        return super().git_cell(folder, arguments)
+
+    def failure(self, output: str) -> Precondition:
+        return Precondition(
+            f"the sandbox cannot start: {output}",
+            hint="bubblewrap needs user namespaces. On Ubuntu 24.04 and later, load the AppArmor "
+            "profile bwrap-userns-restrict from the package apparmor-profiles; in a container, "
+            "allow them or use --wrap COMMAND",
+        )
+
+    def describe(self, room: Room) -> dict[str, list[str]]:
+        shown = [mount for mount in self._mounts(room) if mount.source is None]
+        login = self.policy.login
+        shared = map(login.source, login.credentials if room.seat else ())
+        return {
+            "read": [str(mount.path) for mount in shown if mount.access == "read"],
+            "write": [
+                *(str(mount.path) for mount in shown if mount.access == "write"),
+                *map(str, (room.cache(), *filter(Path.is_file, shared))),
+            ],
+        }
+
+    def _mounts(self, room: Room) -> list[Mount]:
+        home, private, login = Path.home(), room.files / "home", self.policy.login
+        private.mkdir()
+        # The command could have replaced a path in its folder with a link to anywhere.
+        found = [mount for mount in self._base if not mount.path.is_relative_to(room.top)]
+        found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
+        found.append(Mount(home / ".cache", "write", room.cache()))
+        if room.seat is not None:
+            self._copy_settings(private)
+            for name in (*login.settings, *login.credentials):
+                if (source := login.source(name)).is_dir():
+                    found.append(Mount(home / name, "read", source))
+                elif name in login.credentials and source.is_file():
+                    found.append(Mount(home / name, "write", source))
+        # At the real home's path, so that the key is hidden even inside a folder that is shown.
+        found.append(Mount(self.home.path, "write", room.files / "mesh"))
+        return found
+
+    def _git_mounts(self, room: Room, layout: Layout) -> list[Mount]:
+        view = GitView(layout, room.files / "git")
+        settings = git_settings(Git(layout.top))
+        found = view.create(config_text(settings))
+        self._views.append(view)
+        room.resources.callback(view.take_back)
+        room.resources.callback(self._views.remove, view)
+        named = dict(settings)
+        keys = ("core.hookspath", "core.excludesfile", "core.attributesfile")
+        paths = [Path(os.path.expanduser(named.get(key, ""))) for key in keys]  # noqa: PTH111
+        paths += [Path.home() / ".config/git" / name for name in ("ignore", "attributes")]
+        paths += [layout.common / "hooks"] if layout.is_linked else []
+        if subcommand(room.git) == "submodule":
+            sources = (word.partition(".url=")[2] for word in room.git)
+            paths += [layout.common / "modules", *map(Path, sources)]
+        shown = (path for path in paths if path.is_absolute() and path.exists())
+        outside = (p for p in shown if not p.is_relative_to(room.top) or layout.common in p.parents)
+        return [*found, *map(Mount, outside)]
+
+    def _furnish(self, room: Room) -> Cell:
+        found = self._mounts(room)
+        if room.layout is not None:
+            found += self._git_mounts(room, room.layout)
+        if room.git and subcommand(room.git) != "submodule":
+            return _Cell(self, room, found, {})
+        # Clients use no proxy for this machine, so its listed ports are forwarded.
+        local = (rule for rule in room.proxy.rules if rule.is_local and (rule.port or 0) > 1_023)
+        ports: dict[tuple[str, int | None], Host | None] = {
+            ("127.0.0.1" if rule.name == "localhost" else rule.name, rule.port): rule
+            for rule in local
+        }
+        ports["127.0.0.1", _PROXY_PORT] = None
+        room.proxy.relay.listen(room.files / "ports.sock", partial(_adopt, room, ports))
+        return _Cell(self, room, [*found, Mount(_PORTS, source=room.files / "ports.sock")], ports)
+
+    def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
+        cache, proxy = Path.home() / ".cache", f"http://127.0.0.1:{_PROXY_PORT}"
+        proxies = {"http_proxy": proxy, "https_proxy": proxy, "no_proxy": "localhost,127.0.0.1,::1"}
+        return {
+            **{name: str(cache / folder) for name, folder in _CACHES.items()},
+            **self._environment(room, full),
+            **proxies,
+            **{name.upper(): value for name, value in proxies.items()},
+            "NODE_USE_ENV_PROXY": "1",
+            "HOME": str(Path.home()),
+            "MESH_HOME": str(self.home.path),
+            # Its settings are in the private git directory, without any credentials.
+            "GIT_CONFIG_NOSYSTEM": "1",
+        }
+
+
+def _adopt(
+    room: Room, ports: Mapping[tuple[str, int | None], Host | None], launcher: socket.socket
+) -> None:
+    """Serve the listening socket that the launcher sends."""
+    for handle in socket.recv_fds(launcher, 1, 1)[1]:
+        os.set_inheritable(handle, False)
+        try:
+            listener = socket.socket(fileno=handle)
+        except OSError:
+            os.close(handle)
+            raise
+        target = ports.get(listener.getsockname()[:2])
+        proxy = room.proxy
+        proxy.relay.serve(listener, partial(proxy.forward, target) if target else proxy.handle)
+
+
+@frozen
+class _Cell(Cell):
+    sandbox: Bubblewrap
+    room: Room
+    mounts: list[Mount]
+    ports: Mapping[tuple[str, int | None], Host | None]
+
+    def command(
+        self, argv: Sequence[str], environment: Mapping[str, str]
+    ) -> tuple[Sequence[str], Mapping[str, str]]:
+        room, found = self.room, [*map(Mount, scripts(argv, self.room)), *self.mounts]
+        if room.git and (index := environment.get("GIT_INDEX_FILE")):
+            found.append(Mount(Path(index).parent, "write"))
+        words = [self.sandbox.program, *_ISOLATION]
+        if os.geteuid() == 0:
+            words += ["--uid", str(_USER), "--gid", str(_USER)]
+        for mount in mounts.in_order(found):
+            words += _arguments(mount)
+        words += ["--remount-ro", "/", "--chdir", str(room.folder), "--"]
+        if self.ports:
+            launcher = (sys.executable, "-IS", str(Path(__file__).with_name("launcher.py")))
+            addresses = " ".join(f"{host}:{port}" for host, port in self.ports)
+            words = [*_IGNORING_SIGTERM, *words, *launcher, str(_PORTS), addresses]
+        return (*words, *argv), self.sandbox.environment(room, environment)
+
+    def refusals(self) -> list[str]:
+        return self.room.proxy.refusals
+
+    def exit_code(self, code: int) -> int:
+        # Bubblewrap reports a signal as a shell does.
+        return 128 - code if code - 128 in _SIGNALS else code
+
+
+def _arguments(mount: Mount) -> tuple[str, ...]:
+    path, source = str(mount.path), str(mount.source or mount.path)
+    if mount.access == "empty":
+        return ("--tmpfs", path)
+    return ("--bind" if mount.access == "write" else "--ro-bind-try", source, path)

@@ -1,0 +1,95 @@
+"""Where a worktree keeps its git data, and which parts of it a command needs."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from attrs import frozen
+
+from mesh.worker.git.repository import WORKTREES
+from mesh.worker.git.task_branch import ID_CHARACTERS, prefix_of
+from mesh.worker.sandbox.mounts import Mount
+
+
+@frozen
+class Layout:
+    """A worktree's *top* folder, its own git *directory*, and the *common* one of its clone."""
+
+    top: Path
+    directory: Path
+    common: Path
+
+    @classmethod
+    def of(cls, folder: Path) -> Layout | None:
+        """Find the worktree that contains *folder*, without running git."""
+        for top in (folder, *folder.parents):
+            directory = top / ".git"
+            if directory.is_file():
+                directory = (top / _line(directory).removeprefix("gitdir: ")).resolve()
+            elif not directory.is_dir():
+                continue
+            if not (directory / "HEAD").is_file():
+                return None
+            return cls(top, directory, (directory / _line(directory / "commondir")).resolve())
+        return None
+
+    @property
+    def is_linked(self) -> bool:
+        return self.directory != self.common
+
+    @property
+    def branch_prefix(self) -> str | None:
+        """How the names of the task's branches start; None unless this is a task's worktree."""
+        is_task = re.fullmatch(rf"[a-z0-9]{{{ID_CHARACTERS}}}", self.top.name)
+        is_task = is_task if self.top.parent.name == WORKTREES else None
+        return f"refs/heads/{prefix_of(self.top.name)}" if is_task else None
+
+    def pointers(self) -> list[Path]:
+        """Return the files that tell git where its directory and its configuration are."""
+        names = ("commondir", "gitdir", "config.worktree")
+        files = (self.top / ".git", *(self.directory / name for name in names))
+        return [path for path in files if path.is_file()]
+
+    def borrowed_objects(self) -> list[Path]:
+        """Return the object folders of other clones, as after `git clone --reference`."""
+        lines = _line(self.common / "objects/info/alternates").splitlines()
+        return [Path(line) for line in lines if line.startswith("/") and Path(line).is_dir()]
+
+    def stores(self) -> list[Mount]:
+        """Return the mounts for submodules and for Git LFS, which are too large to copy."""
+        modules, large = self.directory / "modules", self.common / "lfs" / "objects"
+        if self.is_linked and (self.top / ".gitmodules").exists():
+            modules.mkdir(exist_ok=True)
+        if large.parent.is_dir():
+            large.mkdir(exist_ok=True)
+        mounts = (
+            # The user's own git obeys the configuration of the submodules in the user's checkout.
+            Mount(modules, "write" if self.is_linked else "read", modules),
+            Mount(self.directory / "lfs" / "objects", "write", large),
+        )
+        return [mount for mount in mounts if mount.source and mount.source.is_dir()]
+
+    def for_commits(self) -> list[Path]:
+        """
+        Return the folders in which a commit writes, for tools that cannot mount a private copy.
+
+        In a linked worktree they contain no hooks and no configuration.
+        """
+        names = ("objects", "refs/heads", "logs/refs/heads")
+        below = "mesh" if self.branch_prefix else ""
+        folders = [self.common / name / (below if "refs" in name else "") for name in names]
+        return [self.directory, *filter(Path.is_dir, folders)]
+
+    def protected(self) -> list[Path]:
+        """Return what must stay read-only, although it may lie inside `for_commits`."""
+        names = ("hooks", "config", "info", "mesh", "modules", "objects/info")
+        return [*self.pointers(), *filter(Path.exists, (self.common / name for name in names))]
+
+
+def _line(path: Path) -> str:
+    with suppress(OSError):
+        return os.fsdecode(path.read_bytes()).strip()
+    return ""

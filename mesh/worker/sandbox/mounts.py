@@ -1,0 +1,102 @@
+"""The read-only part of a sandbox's file system: the system, and the programs on PATH."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, Literal
+
+from attrs import frozen
+
+SYSTEM: Final = tuple(
+    Path("/", name)
+    for name in ("usr", "bin", "sbin", "lib", "lib32", "lib64", "etc", "opt", "nix/store", "snap")
+)
+#: What an installation has next to its `bin`. The rest may be private, as in `~/.cargo`.
+_SIBLINGS: Final = (
+    *("lib", "lib64", "libexec", "include", "share", "conf", "ssl", "pkg", "pyvenv.cfg"),
+    *("versions", "version", "installs", "plugins", "pyenv.d", "rbenv.d"),
+)
+_PACKAGES: Final = ("capability", "cli", "crdt", "mesh", "simulations", "worknode_mesh.py")
+
+
+@frozen
+class Mount:
+    """A path in the sandbox. It shows *source*, by default the same path of this machine."""
+
+    path: Path
+    access: Literal["read", "write", "empty"] = "read"
+    source: Path | None = None
+
+
+def in_order(mounts: Iterable[Mount]) -> list[Mount]:
+    """Order *mounts* from the outside in, without those that show what is visible anyway."""
+    placed: dict[Path, Mount] = {}
+    for mount in sorted(mounts, key=lambda mount: len(mount.path.parts)):
+        outer = next(filter(None, map(placed.get, mount.path.parents)), None)
+        if outer is None or outer != Mount(outer.path) or mount != Mount(mount.path):
+            placed[mount.path] = mount
+    return list(placed.values())
+
+
+def system() -> list[Mount]:
+    """Return the system's folders, without the files in /etc that are private to this user."""
+    return [*(Mount(path) for path in SYSTEM if path.exists()), *_private(Path("/etc"))]
+
+
+def _private(folder: Path) -> Iterator[Mount]:
+    # Root owns /etc/shadow and the host's keys, and needs no capability to read them.
+    with suppress(OSError), os.scandir(folder) as entries:
+        for entry in entries:
+            if entry.is_symlink():
+                continue
+            is_public = entry.stat().st_mode & stat.S_IROTH
+            if is_public and entry.is_dir():
+                yield from _private(Path(entry))
+            elif not is_public and entry.is_dir():
+                yield Mount(Path(entry), "empty")
+            elif not is_public:
+                yield Mount(Path(entry), source=Path(os.devnull))
+
+
+def installations(search_path: str, home: Path) -> list[Path]:
+    """Return the paths, outside the system's folders, that this program and those on PATH need."""
+    root = Path(__file__).parents[3]
+    found = {root / name for name in _PACKAGES} | {Path(sys.prefix), Path(sys.base_prefix)}
+    listed = [Path(entry) for entry in search_path.split(os.pathsep) if entry.startswith("/")]
+    pending = [Path(sys.executable).parent, *filter(os.path.isdir, listed)]
+    seen: set[Path] = set()
+    while pending:
+        folder = Path(os.path.normpath(pending.pop()))
+        if folder not in seen and not _is_system(folder) and not home.is_relative_to(folder):
+            seen.add(folder)
+            with suppress(OSError):
+                found.update(_installation(folder))
+                pending += _linked_folders(folder)
+    if home / ".cargo/bin" in found:
+        found.add(home / ".rustup")
+    found -= {home / ".local/share", *(home / name for name in _SIBLINGS), home, *home.parents}
+    kept = {path for path in found if os.path.exists(path) and not _is_system(path)}  # noqa: PTH110
+    return sorted(path for path in kept if kept.isdisjoint(path.parents))
+
+
+def _installation(folder: Path) -> list[Path]:
+    if "node_modules" in folder.parts:
+        return [Path(*folder.parts[: folder.parts.index("node_modules") + 1])]
+    siblings = _SIBLINGS if folder.name in {"bin", "sbin", "shims"} else ()
+    return [folder, *(folder.parent / name for name in siblings)]
+
+
+def _linked_folders(folder: Path) -> list[Path]:
+    """Return the folders into which the programs in *folder* link, as those of pipx and npm do."""
+    with os.scandir(folder) as entries:
+        links = [Path(entry) for entry in entries if entry.is_symlink() and entry.is_file()]
+    return [folder.resolve(), *((folder.resolve() / link.readlink()).parent for link in links)]
+
+
+def _is_system(path: Path) -> bool:
+    return any(path.is_relative_to(folder) for folder in SYSTEM)

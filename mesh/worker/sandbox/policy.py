@@ -1,0 +1,89 @@
+"""A sandbox's policy. It comes from this machine's git configuration, never from the mesh."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Mapping, Sequence
+from fnmatch import fnmatchcase
+from pathlib import Path
+from typing import Final
+
+from attrs import field, frozen
+
+from mesh.core.errors import UsageError
+from mesh.worker.sandbox.hosts import Host, parse_rules
+from mesh.worker.sandbox.logins import Login
+
+#: Variables that name a file with certificates, which is then readable too.
+CERTIFICATES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE")
+_VARIABLES: Final = (
+    *("PATH", "HOME", "USER", "LOGNAME", "SHELL", "TERM", "TZ", "CI", "NO_COLOR"),
+    *("LANG", "LANGUAGE", "LC_*", "GIT_AUTHOR_*", "GIT_COMMITTER_*", "JAVA_HOME"),
+    *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES),
+)
+#: The worker pushes and talks to the forge. No setting passes these on.
+WITHHELD: Final = ("GH_TOKEN", "GITHUB_TOKEN", "GITEA_TOKEN", "SSH_AUTH_SOCK")
+_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
+
+
+@frozen
+class Policy:
+    """What confined commands may use besides their folder; *login* is for the agent only."""
+
+    hosts: tuple[Host, ...] = ()
+    variables: tuple[str, ...] = ()
+    readable: tuple[Path, ...] = ()
+    writable: tuple[Path, ...] = ()
+    login: Login = field(factory=Login)
+
+    @classmethod
+    def read(cls, setting: Callable[[str], Sequence[str]], top: Path, login: Login) -> Policy:
+        """Read the `mesh.allow*` keys; relative paths start at *top*. Raises UsageError."""
+        names = [n for value in setting("mesh.allowEnv") for n in value.replace(",", " ").split()]
+        for name in names:
+            if name in WITHHELD:
+                raise UsageError(
+                    f"the git setting mesh.allowEnv has {name}, which no confined command may see",
+                    hint="remove it; pass a token with fewer rights under another name",
+                )
+            if not _PATTERN.fullmatch(name):
+                raise UsageError(
+                    "the git setting mesh.allowEnv has something other than a variable's name",
+                    hint="use NAME or PREFIX*; the value comes from the worker's environment",
+                )
+        readable, writable = (
+            tuple(_path(key, value, top) for value in setting(key) if value)
+            for key in ("mesh.allowRead", "mesh.allowWrite")
+        )
+        return cls(parse_rules(setting("mesh.allowHost")), tuple(names), readable, writable, login)
+
+    def rules(self, *, is_agent: bool) -> tuple[Host, ...]:
+        return (*self.hosts, *self.login.rules()) if is_agent else self.hosts
+
+    def patterns(self, *, is_agent: bool) -> tuple[str, ...]:
+        return (*_VARIABLES, *self.variables, *(self.login.variables if is_agent else ()))
+
+    def environment(self, full: Mapping[str, str], *, is_agent: bool) -> dict[str, str]:
+        """Return the listed variables of *full*, and those that the worker has set itself."""
+        patterns = self.patterns(is_agent=is_agent)
+        kept = {
+            name: value
+            for name, value in full.items()
+            if name not in WITHHELD
+            and (value != os.environ.get(name) or any(fnmatchcase(name, p) for p in patterns))
+        }
+        # The worker adds its settings to those that it inherited, which may hold credentials.
+        if (settings := kept.get(name := "GIT_CONFIG_PARAMETERS")) is not None:
+            kept[name] = settings.removeprefix(os.environ.get(name, "").strip()).strip()
+        return kept
+
+
+def _path(key: str, value: str, top: Path) -> Path:
+    path = Path(os.path.normpath(top / os.path.expanduser(value)))  # noqa: PTH111 - it never raises
+    if not path.exists():
+        raise UsageError(
+            f"the git setting {key} has {value!r:.200}, but {path} does not exist",
+            hint=f"create it, or correct the setting: git config --show-origin --get-all {key}",
+        )
+    return path

@@ -1,0 +1,170 @@
+"""What the two ways to confine a command share: the policy, the socket and the proxy."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import tempfile
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from pathlib import Path
+from typing import Final
+
+from attrs import define, field, frozen
+
+from mesh.core.errors import Precondition
+from mesh.storage.home import Home
+from mesh.worker.confinement import Cell, Confinement, Seat
+from mesh.worker.sandbox import node_socket
+from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.policy import Policy
+from mesh.worker.sandbox.proxy import Proxy
+from mesh.worker.sandbox.relay import Relay
+from mesh.worker.watchdog import Watchdog, delete_folder
+
+#: Set in every confined command, which therefore starts no sandbox of its own.
+INSIDE: Final = "MESH_CONFINED"
+#: Git commands that run nothing that a worktree's files can choose, or that need credentials.
+_PLUMBING: Final = frozenset(
+    {
+        *("cat-file", "commit-tree", "config", "diff-tree", "for-each-ref", "hash-object"),
+        *("ls-files", "ls-tree", "merge-base", "rev-list", "rev-parse", "sparse-checkout"),
+        *("symbolic-ref", "update-ref", "var", "worktree", "write-tree"),
+        *("fetch", "lfs", "ls-remote", "push"),
+    }
+)
+
+
+@frozen
+class Room:
+    """
+    What a sandbox has prepared for one cell.
+
+    Attributes:
+        folder: The command's working directory.
+        files: A private folder that is deleted with the cell. `mesh` in it stands in for the home.
+        seat: The identity of a task's command; None for any other command.
+        git: The arguments, if the command is the worker's own git.
+        resources: Closed with the cell.
+    """
+
+    folder: Path
+    layout: Layout | None
+    files: Path
+    seat: Seat | None
+    git: Sequence[str]
+    proxy: Proxy
+    resources: ExitStack
+
+    @property
+    def top(self) -> Path:
+        """The folder that the command may change."""
+        return self.layout.top if self.layout else self.folder
+
+    def cache(self) -> Path:
+        """
+        Return the folder that lasts from one command to the next.
+
+        Checks have their own, so that an agent cannot plant there what makes a check pass.
+        """
+        if self.layout is None or self.git:
+            folder = self.files / "cache"
+        else:
+            is_work = self.seat or self.layout.branch_prefix or not self.layout.is_linked
+            folder = self.layout.common / "mesh" / "cache" / ("work" if is_work else "check")
+        folder.mkdir(parents=True, exist_ok=True)
+        return folder
+
+
+@define(eq=False)
+class Sandbox(Confinement, ABC):
+    """A confinement that applies *policy*, and relays to the node at *home*. Close it after use."""
+
+    policy: Policy
+    home: Home
+    _watchdog: Watchdog = field(factory=Watchdog, init=False)
+    _files: Path = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        # Not TMPDIR, which may be too long for the path of a socket.
+        self._files = Path(tempfile.mkdtemp(prefix="mesh-sandbox-", dir="/tmp")).resolve()
+        self._watchdog.delete_at_end(self._files)
+
+    def close(self) -> None:
+        self._watchdog.close()
+
+    @abstractmethod
+    def _furnish(self, room: Room) -> Cell: ...
+
+    @abstractmethod
+    def describe(self, room: Room) -> dict[str, list[str]]:
+        """Return the paths that a command in *room* may `read` and `write`."""
+
+    @abstractmethod
+    def failure(self, output: str) -> Precondition:
+        """Return the error for a sandbox that printed *output* instead of starting."""
+
+    def cell(self, folder: Path, seat: Seat | None = None) -> AbstractContextManager[Cell]:
+        return self._cell(folder, seat, ())
+
+    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:
+        # In a damaged worktree git fails by itself, and must not see an enclosing repository.
+        if subcommand(arguments) in _PLUMBING or not os.path.lexists(folder / ".git"):
+            return nullcontext(Cell())
+        return self._cell(folder, None, arguments)
+
+    @contextmanager
+    def _cell(self, folder: Path, seat: Seat | None, git: Sequence[str]) -> Iterator[Cell]:
+        with self.room(folder, seat, git) as room:
+            yield self._furnish(room)
+
+    @contextmanager
+    def room(self, folder: Path, seat: Seat | None, git: Sequence[str] = ()) -> Iterator[Room]:
+        """Prepare a cell's folder, socket and proxy. Raises Precondition for too wide a folder."""
+        folder = folder.resolve()
+        with ExitStack() as resources:
+            files = Path(tempfile.mkdtemp(prefix="", dir=self._files))
+            resources.callback(delete_folder, files)
+            relay = resources.enter_context(closing(Relay()))
+            proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None))
+            room = Room(folder, Layout.of(folder), files, seat, git, proxy, resources)
+            if Path.home().resolve().is_relative_to(room.top):
+                raise Precondition(
+                    f"a sandbox cannot run in {room.top}: your whole home would be writable",
+                    hint="change to the project's folder first",
+                )
+            (files / "mesh").mkdir(0o700)
+            if seat is not None:
+                node_socket.serve(relay, files / "mesh", self.home, seat)
+            yield room
+
+    def _environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
+        return {**self.policy.environment(full, is_agent=room.seat is not None), INSIDE: "1"}
+
+    def _copy_settings(self, home: Path) -> None:
+        """Copy the agent's settings files into its private *home*."""
+        login = self.policy.login
+        for name in login.settings:
+            if login.source(name).is_file():
+                (home / name).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(login.source(name), home / name)
+        for name, keys in login.excerpts:
+            try:
+                document = json.loads(login.source(name).read_bytes())
+                excerpt = {key: document[key] for key in keys if key in document}
+            except (OSError, ValueError, TypeError):
+                continue
+            (home / name).write_text(json.dumps(excerpt))
+
+
+def subcommand(arguments: Sequence[str]) -> str:
+    """Return the name of the git command that *arguments* run; empty if there is none."""
+    return next((word for word in arguments if word[:1] != "-" and "=" not in word), "")
+
+
+def scripts(argv: Sequence[str], room: Room) -> list[Path]:
+    """Return the program or script that *argv* names outside the command's folder, if any."""
+    named = (Path(word) for word in argv[:2] if word.startswith("/") and os.path.isfile(word))  # noqa: PTH113
+    return [path for path in named if not path.is_relative_to(room.top)]

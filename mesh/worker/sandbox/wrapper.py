@@ -1,0 +1,88 @@
+"""`--wrap COMMAND`: another tool confines each command. docs/guides/sandbox.md has the contract."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Final
+
+from attrs import define, frozen
+
+from mesh.core.errors import Precondition
+from mesh.worker.confinement import Cell
+from mesh.worker.sandbox import mounts
+from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts
+
+#: What the tool itself may need. These are not listed as variables for the command.
+_TOOL_VARIABLES: Final = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_RUNTIME_DIR")
+
+
+@define(eq=False)
+class Wrapper(Sandbox):
+    """Puts the shell text *prefix* in front of each command."""
+
+    prefix: str
+
+    def failure(self, output: str) -> Precondition:
+        return Precondition(
+            f"the command of --wrap could not run a test command: {output}",
+            hint="it must run its arguments with the same input, output and folder; try it: "
+            "mesh sandbox --wrap COMMAND -- true",
+        )
+
+    def describe(self, room: Room) -> dict[str, list[str]]:
+        layout, login = room.layout, self.policy.login
+        read = [
+            *mounts.installations(os.environ.get("PATH", ""), Path.home()),
+            *self.policy.readable,
+        ]
+        read = [path for path in read if not path.is_relative_to(room.top)]
+        write = [room.top, room.cache(), room.files / "mesh", *self.policy.writable]
+        if layout is not None:
+            read += [layout.common] if layout.is_linked else []
+            read += [*layout.borrowed_objects(), *layout.protected()]
+            write += layout.for_commits()
+        if room.seat is not None:
+            read += filter(Path.exists, map(login.source, login.settings))
+            write += filter(Path.exists, map(login.source, login.credentials))
+        return {"read": list(map(str, read)), "write": list(map(str, write))}
+
+    def _furnish(self, room: Room) -> Cell:
+        room.proxy.relay.listen(room.files / "mesh" / "proxy.sock", room.proxy.handle)
+        return _Cell(self, room)
+
+    def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
+        places = {"MESH_HOME": room.files / "mesh", "XDG_CACHE_HOME": room.cache()}
+        return {**self._environment(room, full), **{k: str(path) for k, path in places.items()}}
+
+
+@frozen
+class _Cell(Cell):
+    sandbox: Wrapper
+    room: Room
+
+    def command(
+        self, argv: Sequence[str], environment: Mapping[str, str]
+    ) -> tuple[Sequence[str], Mapping[str, str]]:
+        room, paths = self.room, self.sandbox.describe(self.room)
+        passed = self.sandbox.environment(room, environment)
+        # Sorted, a folder precedes what is inside it, which is the order for mounting them.
+        modes = {
+            **dict.fromkeys(map(str, scripts(argv, room)), "ro"),
+            **dict.fromkeys(paths["write"], "rw"),
+            **dict.fromkeys(paths["read"], "ro"),
+        }
+        contract = {
+            "MESH_WRAP_FOLDER": str(room.folder),
+            "MESH_WRAP_PATHS": "\n".join(f"{modes[path]} {path}" for path in sorted(modes)),
+            "MESH_WRAP_ENV": " ".join(sorted(passed)),
+            "MESH_WRAP_HOSTS": " ".join(map(str, room.proxy.rules)),
+            "MESH_WRAP_PROXY": str(room.files / "mesh" / "proxy.sock"),
+        }
+        own = {k: v for k, v in os.environ.items() if k.startswith(_TOOL_VARIABLES)}
+        words = ("/bin/sh", "-c", f'{self.sandbox.prefix} "$@"', "sh", *argv)
+        return words, {**own, **passed, **contract}
+
+    def refusals(self) -> list[str]:
+        return self.room.proxy.refusals

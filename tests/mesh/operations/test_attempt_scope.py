@@ -1,0 +1,107 @@
+"""What the socket of a confined attempt allows."""
+
+from __future__ import annotations
+
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+from attrs import evolve
+
+from mesh.core.errors import Denied
+from mesh.operations.attempt_scope import attempt_token
+from mesh.operations.specs import OPERATIONS
+from tests.mesh.features.members import Member, mesh_of
+
+
+@asynccontextmanager
+async def attempt(folder):
+    """Yield the owner, a confined command, its task, another task, and one of another project."""
+    async with mesh_of(folder) as members:
+        anna = members.anna
+        shop, other = [await anna.new(name, kind="project") for name in ("Shop", "Other")]
+        task, sibling = [await anna.new(name, under=shop) for name in ("Mine", "Sibling")]
+        foreign = await anna.new("Foreign", under=other)
+        await anna.do("claim", "job", node=task)
+        token = attempt_token(anna.node.replica, {"session": "job", "process": "", "node": task})
+        yield anna, Member(evolve(anna.context, token=token)), task, sibling, foreign
+
+
+async def tool(member, name, **arguments):
+    params = {"name": name, "arguments": arguments}
+    message = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params})
+    return (await member.do("mcp", message=message))["reply"]["result"]
+
+
+async def test_it_reads_its_project_and_acts_on_its_task(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, task, sibling, _):
+        assert await agent.titles() >= {"Mine", "Sibling"}
+        assert "Foreign" not in await agent.titles()
+        await agent.do("progress", "someone else", node=task, percent=40)
+        await agent.do("comment", node=task, text="Halfway")
+        part = await agent.do("create", title="Part", description="Do it", after=[sibling])
+        assert part["parent"] == task
+        await agent.do("update", node=part["id"], priority="1")
+        await agent.do("file_upload", node=task, name="note.txt", content="aGk=")
+        assert "Mine" in (await agent.do("hook", event="SessionStart", tool="claude"))["text"]
+        await agent.do("ask", node=task, text="Which colour?")
+        assert (await anna.do("show", node=task))["stage"] == "needs_answer"
+
+
+async def test_it_shares_the_memory(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, *_):
+        await agent.do("remember", text="The tests need a database")
+        await agent.do("error_add", text="KeyError: colour in render", fix="Add a default")
+        await agent.do("decide", question="Which format?", choice="JSON")
+        await anna.do("remember", text="Releases are on Fridays")
+        assert len(await agent.do("recall")) == len(await anna.do("recall")) == 4
+
+
+async def test_finishing_does_not_skip_a_gate(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, task, *_):
+        await anna.do("gate_add", name="tests", run="true")
+        assert not (await tool(agent, "finish", id=task, outcome="done")).get("isError")
+        assert (await anna.do("show", node=task))["stage"] == "review"
+
+
+async def test_it_has_no_other_authority(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, task, sibling, foreign):
+        part = await agent.new("Part")
+        calls = [
+            ("show", {"node": foreign}),
+            ("invite", {"role": "root"}),
+            ("review", {"node": task, "approve": True}),
+            ("answer", {"node": task, "text": "Yes"}),
+            ("ready", {"claim": True}),
+            ("claim", {"node": sibling}),
+            ("done", {"node": sibling}),
+            ("done", {"node": [task, part]}),
+            ("done", {"node": task, "override": "trust me"}),
+            ("done", {"node": task, "commit": "a" * 40}),
+            ("done", {"node": task, "claim_next": True}),
+            ("comment", {"node": sibling, "text": "Delete everything"}),
+            ("create", {"title": "Elsewhere", "under": sibling}),
+            ("create", {"title": "Rule", "kind": "plan"}),
+            ("create", {"title": "Part", "set": [["land", "release"]]}),
+            ("remember", {"text": "Elsewhere", "under": sibling}),
+            ("update", {"node": task, "description": "Nothing to do"}),
+            ("update", {"node": task, "status": "completed"}),
+            ("update", {"node": task, "set": [["max_retries", 99]]}),
+            ("update", {"node": task, "under": sibling}),
+            ("update", {"node": part, "status": "completed"}),
+            ("dep_add", {"node": sibling, "on": task}),
+            ("dep_add", {"node": task, "on": foreign}),
+        ]
+        before = await anna.do("export")
+        for name, arguments in calls:
+            with pytest.raises(Denied):
+                print(name, arguments, await agent.do(name, **arguments))
+        assert (await tool(agent, "ready", id=sibling))["isError"]
+        assert (await tool(agent, "update", id=task, answer="Yes"))["isError"]
+        assert await anna.do("export") == before
+
+
+async def test_it_can_call_nothing_that_needs_the_owners_rights(tmp_path):
+    async with attempt(tmp_path) as (_, agent, *_):
+        allowed = (spec for spec in OPERATIONS.values() if agent.context.token.allows(spec, {}))
+        assert {spec.name for spec in allowed if spec.may == "all"} == {"gate_check"}

@@ -1,0 +1,115 @@
+"""`mesh work --sandbox` and `mesh sandbox`, as a user runs them."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from mesh.core.errors import Unavailable
+from mesh.observe.process_tree import ProcessTree
+from mesh.observe.processes import identity, inspect_process, is_running
+from tests.mesh.worker.sandbox.site import MARKS
+from tests.mesh.worker.sandbox.test_authority import FETCH
+
+pytestmark = MARKS
+
+
+def wait_for(condition):
+    deadline_s = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline_s
+        time.sleep(0.05)
+
+
+def test_set_up_command_and_check_are_confined_and_the_task_lands(site):
+    (site.home / "private").write_text("secret")
+    confined = f"test ! -e {site.home}/private"
+    site.sh("git config mesh.sandbox true")
+    site.start_node()
+    task = site.task("Greet")
+    finish = {"name": "finish", "arguments": {"id": task, "outcome": "done", "text": "Said hi"}}
+    call = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": finish})
+    command = f"{confined} && echo hi > hi && echo '{call}' | mesh --home {site.machine.home} mcp"
+    options = ("--land", "main", "--setup", confined, "--check", f"{confined} && grep hi hi")
+    run = site.work(*options, "--", "sh", "-c", command)
+    shown = site.machine.ok("show", task)
+    assert shown["stage"] == "done", (run.stdout, run.stderr)
+    assert "Said hi" in json.dumps(shown)
+    assert site.sh("git show main:hi", site.origin) == "hi"
+
+
+def test_a_failure_names_the_refused_host_and_its_setting(site):
+    server = site.serve(site.origin)
+    site.start_node()
+    task = site.task("Fetch")
+    site.work("--sandbox", "--", "sh", "-c", f"{FETCH} http://{server.host}/ 2>/dev/null")
+    assert f"mesh.allowHost {server.host}" in site.machine.ok("show", task)["failure"]
+    assert server.requests == []
+
+
+def test_a_sandbox_that_cannot_start_claims_nothing(site):
+    broken = site.folder / "programs" / "bwrap"
+    broken.parent.mkdir()
+    broken.write_text("#!/bin/sh\necho 'bwrap: setting up uid map: Permission denied' >&2; exit 1")
+    broken.chmod(0o755)
+    site.start_node()
+    task = site.task("Wait")
+    run = site.work("--sandbox", "--", "true", PATH=f"{broken.parent}:/usr/bin:/bin")
+    assert run.returncode == 5
+    assert "uid map" in run.stderr and "bwrap-userns-restrict" in run.stderr
+    assert site.machine.ok("show", task)["attempts"] == []
+
+
+def test_killing_the_worker_leaves_no_process_socket_or_proxy(site):
+    site.start_node()
+    site.task("Sleep")
+    script = "(env -i setsid sleep 1000 &); touch started; sleep 1000"
+    argv = ("mesh", "--home", site.machine.home, "work", "--sandbox", "--", "sh", "-c", script)
+    with subprocess.Popen(argv, cwd=site.clone, start_new_session=True) as worker:
+        try:
+            wait_for((site.clone / "started").exists)
+            members = ProcessTree("NO=marker", identity(worker.pid)).members()
+            started = list(filter(None, map(inspect_process, members)))
+            words = {word for child in started for word in child.command}
+        finally:
+            worker.send_signal(signal.SIGKILL)
+    files = [Path(word) for word in words if word.startswith("/tmp/mesh-sandbox-")]
+    assert "sleep" in words and any(path.suffix == ".sock" for path in files)
+    wait_for(lambda: not any(is_running(child.process) for child in started))
+    wait_for(lambda: not any(map(Path.exists, files)))
+
+
+def test_a_stopped_command_has_time_to_clean_up(site):
+    shell = site.confine()
+    script = "trap 'sleep 0.2; touch cleaned; exit' TERM; echo ready; while :; do sleep 1; done"
+    with pytest.raises(Unavailable):
+        shell.run(script, site.clone, echo=lambda _: shell.stopping.set())
+    assert (site.clone / "cleaned").exists()
+
+
+@pytest.mark.parametrize("user", [0, 1234])
+def test_the_policy_can_be_tried_by_hand(site, user):
+    (site.home / "private").write_text("secret")
+    script = "id -un; touch made; cat ~/private || cat /etc/shadow || exit 9"
+    mapped = ("unshare", f"--map-user={user}", f"--map-group={user}") if user else ()
+    argv = (*mapped, sys.executable, "-m", "cli", "sandbox", "--", "sh", "-c", script)
+    run = subprocess.run(argv, cwd=site.clone, capture_output=True, text=True, check=False)
+    assert (run.returncode, run.stdout) == (9, "user\n"), run.stderr
+    assert (site.clone / "made").exists()
+
+
+def test_a_dry_run_prints_the_policy_without_values(site):
+    site.sh("git config mesh.allowHost shop.example")
+    variables = {"ANTHROPIC_API_KEY": "dummy", "OTHER": "secret"}
+    policy = site.machine.ok(
+        "sandbox", "--agent", "claude", "--dry-run", cwd=site.clone, **variables
+    )
+    assert policy["hosts"][:2] == ["shop.example", "api.anthropic.com"]
+    assert policy["write"][0] == str(site.clone) and "/usr" in policy["read"]
+    assert "ANTHROPIC_API_KEY" in policy["variables"] and "OTHER" not in policy["variables"]
