@@ -28,6 +28,7 @@ def test_every_fault_kind_is_injected_in_every_run() -> None:
         assert list(strikes) == sorted(strikes, key=lambda strike: strike.at_us)
 
 
+@pytest.mark.full
 def test_count_resumes_where_it_stopped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(meetings, "MINUTES", 0.2)
     path = tmp_path / "slow" / "meetings.json"

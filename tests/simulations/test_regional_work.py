@@ -72,6 +72,7 @@ def confined(*strikes: Strike) -> Plan:
     return evolve(plan, strikes=strikes, load=load)
 
 
+@pytest.mark.full
 def test_a_confined_region_helps_only_the_swarm_that_has_opted_in() -> None:
     result = simulate(confined())
     assert result.violations == ()
@@ -80,12 +81,14 @@ def test_a_confined_region_helps_only_the_swarm_that_has_opted_in() -> None:
     assert result.worked["us-west for us-west"] == 8
 
 
+@pytest.mark.full
 def test_another_delegator_grants_the_right_while_the_founder_is_cut_off() -> None:
     result = simulate(confined(Strike(30_500_000, 240 * SECOND_US, "halves", (0,))))
     assert result.violations == ()
     assert result.worked["eu for us-east"] >= 4
 
 
+@pytest.mark.full
 def test_progress_stays_fresh_over_relays_and_converges_after_a_partition() -> None:
     cut = Strike(70 * SECOND_US, 40 * SECOND_US, "halves", (0, 1))
     plan = plan_of("steal_race", nodes=5, minutes=5.0)

@@ -9,32 +9,32 @@ import pytest
 from simulations.regressions import REGRESSIONS, Regression
 from simulations.run import simulate
 
+pytestmark = pytest.mark.full
+
 ROOT = Path(__file__).parent.parent.parent
 SCRIPT = """
 from simulations.regressions import REGRESSIONS
 from simulations.run import simulate
-for regression in REGRESSIONS:
-    print(simulate(regression.plan).trace_hash)
+print(simulate(REGRESSIONS[{number}].plan).trace_hash)
 """
 
 
-@pytest.fixture(scope="module")
-def other_process_hashes() -> list[str]:
-    """Return the input hashes of all regression runs, from a process with another hash seed."""
+def hash_in_another_process(number: int) -> str:
+    """Return the input hash of a regression run, from a process with another hash seed."""
     done = subprocess.run(
-        [sys.executable, "-c", SCRIPT],
+        [sys.executable, "-c", SCRIPT.format(number=number)],
         cwd=ROOT,
         env={"PYTHONHASHSEED": "12345"},
         capture_output=True,
         text=True,
         check=True,
     )
-    return done.stdout.split()
+    return done.stdout.strip()
 
 
 @pytest.mark.parametrize("number", range(len(REGRESSIONS)))
-def test_regression_plan_finds_no_violation(number: int, other_process_hashes: list[str]) -> None:
+def test_regression_plan_finds_no_violation(number: int) -> None:
     regression: Regression = REGRESSIONS[number]
     result = simulate(regression.plan)
     assert result.violations == (), regression.found
-    assert result.trace_hash == other_process_hashes[number]
+    assert result.trace_hash == hash_in_another_process(number)

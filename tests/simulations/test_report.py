@@ -31,6 +31,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, list[Result
     return folder, results
 
 
+@pytest.mark.full
 def test_page_loads_no_external_resources(written: tuple[Path, list[Result]]) -> None:
     text = (written[0] / "report.html").read_text()
     assert not re.findall(r"(?:src|href)=\"(?!#|data:)[^\"]*", text)
@@ -57,6 +58,7 @@ def test_the_metrics_match_the_run(written: tuple[Path, list[Result]]) -> None:
     assert run["result"]["faults"] == {"halves": 1, "kill": 1}
 
 
+@pytest.mark.full
 def test_the_same_run_gives_the_same_page(
     written: tuple[Path, list[Result]], tmp_path: Path
 ) -> None:
@@ -135,6 +137,7 @@ def test_byzantine_hosts_are_excluded_from_the_metrics() -> None:
     assert run.meters.samples[-1].frontiers == 1
 
 
+@pytest.mark.full
 def test_regional_fault_names_its_hosts(tmp_path: Path) -> None:
     run = measure(plan_of("region_loss", nodes=6, minutes=0.5))
     write(tmp_path, run, [run.result])

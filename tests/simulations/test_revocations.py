@@ -40,10 +40,12 @@ def check(result: Result, revocations: Revocations) -> None:
         assert honest <= members and not revoked & members, host.name
 
 
+@pytest.mark.full
 def test_attackers_are_revoked_and_cannot_revoke_others() -> None:
     check(*run(plan_of("byzantine", seed=1, nodes=6, minutes=1)))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("number", range(FRESH))
 def test_random_seed_violates_no_invariant(
     number: int, record_property: Callable[[str, object], None]

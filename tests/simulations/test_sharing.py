@@ -17,6 +17,7 @@ from simulations.sharing import (
 )
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("work_s", [3.0, 30.0])
 def test_eight_regions_finish_the_tasks_of_one_within_the_limit(work_s: float) -> None:
     run = share(nodes=REGIONS, agents=4, tasks=96, work_s=work_s)

@@ -18,6 +18,7 @@ def run(path: Path, most: int) -> Result:
     return CliRunner().invoke(tally.main, [*args, "--jobs", "1"])
 
 
+@pytest.mark.full
 def test_tally_resumes_where_it_stopped(tmp_path: Path) -> None:
     path = tmp_path / "seeds.json"
     for most, seeds in ((1, 1), (2, 3)):

@@ -76,6 +76,7 @@ async def test_restored_node_does_not_write_while_the_original_does(tmp_path: Pa
             assert alpha.replica.forked() == []
 
 
+@pytest.mark.full
 async def test_backup_under_heavy_writes_is_a_consistent_snapshot(tmp_path: Path) -> None:
     home = found_mesh(tmp_path / "a")
     async with up(home) as node:

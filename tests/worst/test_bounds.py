@@ -37,6 +37,7 @@ def test_hundred_thousand_deferred_entries_stay_within_the_buffer_limit() -> Non
     _flood(FLOOD)
 
 
+@pytest.mark.full
 def test_deferred_entries_overflow_the_buffer() -> None:
     _flood(DEFERRED_ENTRIES_MAX + 2_000)
 
@@ -90,6 +91,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
             await child.wait()
 
 
+@pytest.mark.full
 async def test_peer_that_stops_reading_blocks_no_other(tmp_path: Path) -> None:
     """The peer is a suspended process: its kernel buffers some data, and then no more."""
     a, b, c = await pair(tmp_path, "b", "c")
@@ -126,6 +128,7 @@ def _is_away(node: Node, name: str) -> bool:
     return [row["state"] for row in rows if row["name"] == name] != ["connected"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("length", [90, 180])
 def test_home_whose_socket_path_is_too_long(tmp_path: Path, length: int) -> None:
     """It still works, because commands reach the socket through a shorter path."""

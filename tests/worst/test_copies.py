@@ -158,6 +158,7 @@ def _last_cursor(home: Path) -> int:
         return store.last_cursor()
 
 
+@pytest.mark.full
 async def test_recovery_waits_for_the_member_with_later_entries(tmp_path: Path) -> None:
     a, b, c = await pair(tmp_path, "b", "c")
     copy_home(b, tmp_path / "backup")

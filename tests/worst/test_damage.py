@@ -96,6 +96,7 @@ ON_READ = {
 }
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("location", LOCATIONS)
 async def test_corruption_is_reported_and_replicated_data_is_recovered(
     tmp_path: Path, location: str
@@ -272,6 +273,7 @@ async def test_corrupt_schema_is_reported_and_repaired(tmp_path: Path) -> None:
     assert describe_damage(Home(b)) == ""
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("table", ["row", "proof", META_SET_ASIDE, META_STRANDED, META_REISSUED])
 async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, table: str) -> None:
     """None of this data has a hash, and a node does not start if any of it fails to decode."""
@@ -307,6 +309,7 @@ async def test_auxiliary_tables_are_read_skipping_corrupt_data(tmp_path: Path, t
         await converge(alpha, beta)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("pragma", "message", "remedy"),
     [

@@ -109,6 +109,7 @@ async def test_full_disk_refuses_writes_loses_nothing_and_recovers(
             assert tokens(beta).count("after") == 1
 
 
+@pytest.mark.full
 def test_commands_on_a_full_disk_give_a_hint(tmp_path: Path, disk: Path) -> None:
     machine = Machine(disk / "a")
     machine.ok("init", "--name", "acme")
@@ -121,6 +122,7 @@ def test_commands_on_a_full_disk_give_a_hint(tmp_path: Path, disk: Path) -> None
     assert sorted(titles) == ["first", "third"]
 
 
+@pytest.mark.full
 def test_read_only_home_is_reported(tmp_path: Path, disk: Path) -> None:
     machine = Machine(disk / "a")
     machine.ok("init", "--name", "acme")

@@ -307,6 +307,7 @@ def free_port() -> int:
         return int(taken.getsockname()[1])
 
 
+@pytest.mark.full
 def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
     """Using the real command: the writes of both copies appear exactly once."""
     a, b, copy = (Machine(tmp_path / name) for name in ("a", "b", "copy"))
@@ -348,6 +349,7 @@ def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
             machine.end()
 
 
+@pytest.mark.full
 def test_doctor_reports_a_future_dated_log(tmp_path: Path) -> None:
     machine = Machine(tmp_path / "a")
     machine.ok("init", "--name", "acme")

@@ -42,6 +42,7 @@ def stored_or_set_aside(home: Path) -> set[bytes]:
         }
 
 
+@pytest.mark.full
 async def test_full_disk_during_rekey_leaves_a_usable_home(tmp_path: Path) -> None:
     """While the old home is read, and at the last writes, which commit the change."""
     await _check_full_disk_at(tmp_path, lambda writes: {writes // 8, writes - 1, writes})

@@ -74,6 +74,7 @@ def test_corruption_before_the_last_commit_is_reported(
     assert wal_of(path).read_bytes() == flipped(killed[1], at), "nothing was changed"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("block", [512, 4096, 8192])
 def test_corrupt_block_is_reported_and_later_frames_are_read(
     tmp_path: Path, killed: tuple[bytes, bytes], block: int
