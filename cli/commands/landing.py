@@ -31,6 +31,7 @@ from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.role import RoleHolder
 from mesh.worker.git.settings import GitSettings
@@ -77,8 +78,9 @@ def land(
     """
     Merge the commits of approved tasks into BRANCH, check the result and push it.
 
-    Each task that waits to be merged (stage `landing`) becomes one merge commit, made in a private
-    worktree and pushed without force. A conflict or a failed check returns the task to an agent.
+    Each task in the stage `landing` becomes one commit, checked in a worktree outside your checkout
+    and pushed without force. A conflict, or a check that fails only with the task, returns it to an
+    agent. While BRANCH itself fails the check, tasks wait.
 
     With --via mesh there is no git server: this machine becomes the only writer of BRANCH, and
     commits travel as files that every member can read. The local BRANCH follows by fast-forward,
@@ -132,17 +134,22 @@ def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, 
 
     Without *watch*, also stop once nothing more can be merged. Return how many tasks still wait.
     """
-    waiting = 0
+    waiting, publisher = 0, Publisher(lander.remote)
+
+    def upkeep() -> None:
+        try:
+            publisher.step(connection)
+            if holder is not None:
+                holder.maintain(connection)
+        except MeshError as error:
+            if error.code == Conflict.code:
+                raise
+            connection.note(error.message)
+
     while not connection.stopping.is_set():
         decided = lander.counts.total()
-        if holder is not None:
-            try:
-                holder.maintain(connection)
-            except MeshError as error:
-                if error.code == Conflict.code:
-                    raise
-                connection.note(error.message)
-        waiting = len(lander.land_all(connection))
+        upkeep()
+        waiting = len(lander.land_all(connection, upkeep))
         if lander.counts.total() == decided:
             if not watch:
                 break

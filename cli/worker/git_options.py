@@ -8,12 +8,32 @@ from typing import Any
 import click
 
 from cli.worker.repository_option import RepositoryOption
+from mesh.worker.queue.schedule import WINDOW_MAX
 from mesh.worker.shell import TIMEOUT_S
 
 
 def git_options(command: Callable[..., Any]) -> Any:
-    """Add the click options --setup, --via, --check and --check-timeout to *command*."""
+    """Add the options for worktrees and landing to *command*."""
     for option in (
+        click.option(
+            "--repair/--no-repair",
+            cls=RepositoryOption,
+            default=True,
+            help="Create a repair task when the target itself fails the check (the default).",
+        ),
+        click.option(
+            "--squash/--no-squash",
+            cls=RepositoryOption,
+            help="Land each task as one commit instead of a merge.",
+        ),
+        click.option(
+            "--check-jobs",
+            cls=RepositoryOption,
+            type=click.IntRange(1, WINDOW_MAX),
+            default=1,
+            show_default=True,
+            help="Check this many deliveries at once in this clone.",
+        ),
         click.option(
             "--setup",
             metavar="COMMAND",

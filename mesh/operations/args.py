@@ -556,6 +556,7 @@ class LandingQueueArgs(TypedDict):
     via: str | None
     instead_of: str | None
     under: str | None
+    claimed: bool
 
 
 class LandingReceiptArgs(TypedDict):

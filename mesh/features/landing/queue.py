@@ -100,7 +100,8 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             # In the order of their claims, a later urgent task spoils no prediction.
             claim = lander_claim(context, task_id)
             rank = (0, claim.hlc) if claim else (1, backlog.priority(task_id), delivery.hlc)
-            queued.append((rank, task_id, target, delivery))
+            if claim is not None or not args["claimed"]:
+                queued.append((rank, task_id, target, delivery))
     queued.sort(key=lambda entry: entry[:2])
     return [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
 
@@ -190,8 +191,11 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
 
 async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
     task_id = resolve(context.node.replica, args["node"])
-    _require_landing(context, task_id, args["commit"])
     cause, reason = args["cause"], f"Not landed: {args['reason']}"
+    delivery = current_delivery(context.node.replica, task_id)
+    # A commit that cannot be published returns at once, also from review.
+    if not (cause == "refused" and delivery and delivery.document.get("commit") == args["commit"]):
+        _require_landing(context, task_id, args["commit"])
     delivery = await claim_delivery(context, task_id)
     write = return_write(
         context, task_id, delivery.attempt, cause=cause, reason=reason, files=list(args["files"])

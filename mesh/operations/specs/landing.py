@@ -183,6 +183,7 @@ _STEPS: Final = (
             "under",
             help=("Of the finished tasks that wait to be merged, list only those in this subtree."),
         ),
+        _flag("claimed", "List only the deliveries that a lander has claimed."),
     ),
     _write(
         "landing_claim",

@@ -1,218 +1,228 @@
-"""The lander: it merges, checks and pushes the commits of approved tasks, one at a time."""
+"""
+The lander: it gives turns at the queue's deliveries to its jobs, and watches a failing target.
+
+A lander can die at any step without harm, because the target itself records what has landed: each
+turn first looks for the task's trailer there. `mesh.worker.queue` has the decisions.
+"""
 
 from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Collection
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, assert_never
+from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
-from mesh.worker.git import evidence
-from mesh.worker.git.merge import Merged, Merger, Rejected, Unchanged, find_landing, merge_message
+from mesh.core.errors import Conflict, LocalError, MeshError
+from mesh.worker.git.merge import Merger
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
+from mesh.worker.git.target import LanderPaused, TargetBranch, TargetFails, TargetJudge, command_of
+from mesh.worker.git.turn_runner import NotPublished, PrerequisitePending, TurnRunner
 from mesh.worker.protocols import Client
-from mesh.worker.shell import mask
+from mesh.worker.queue.schedule import LANDER_PAUSED, TARGET_FAILING, Blame, Entry, Trouble
+from mesh.worker.shell import Shell, mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
 
-#: Lost push races after which a delivery goes back into the queue. They cost the task no attempt.
-RACES_MAX: Final = 8
-#: The pause before another try at a delivery that could not be landed, and its limit as it doubles.
-RETRY_S: Final = 2.0
-RETRY_S_MAX: Final = 60.0
-
-
-@define
-class _Obstacle:
-    error: MeshError
-    pause_s: float
-    retry_at_s: float
+#: How often a busy lander looks for further deliveries.
+POLL_S: Final = 1.0
+#: How often a target that failed is fetched, to see whether it has moved.
+WATCH_S: Final = 10.0
+#: The key of the turn that checks the target alone.
+_RECHECK: Final = ""
+_CODES: Final[dict[type[MeshError], str]] = {
+    TargetFails: TARGET_FAILING,
+    LanderPaused: LANDER_PAUSED,
+    NotPublished: "not_published",
+    PrerequisitePending: "prerequisite",
+}
 
 
 @define
 class Lander:
     """
-    Merges the commits of finished tasks into one target branch, checks and pushes them.
+    Lands deliveries on one target.
 
     Attributes:
-        selection: Arguments of the `landing_queue` operation that select the tasks to merge.
-        counts: Tasks by outcome: landed (merged), unchanged, or returned for rework.
+        open_merger: Returns the worktree of the job with this number.
+        counts: Turns by outcome: landed, unchanged or returned.
+        obstacles: Why queued tasks cannot land through this lander, by task id.
     """
 
-    remote: Remote
-    merger: Merger
-    selection: Mapping[str, Any]
+    target: TargetBranch
+    shell: Shell
+    open_merger: Callable[[int], Merger]
+    check: str | None = None
+    jobs: int = 1
     counts: Counter[str] = field(factory=Counter)
-    _obstacles: dict[str, _Obstacle] = field(factory=dict)
+    obstacles: dict[str, MeshError] = field(factory=dict)
+    _watch_at_s: float | None = None
+
+    @property
+    def remote(self) -> Remote:
+        return self.target.remote
 
     @property
     def repository(self) -> Repository:
-        return self.merger.worktree.repository
-
-    @property
-    def obstacles(self) -> dict[str, MeshError]:
-        """The errors that keep queued tasks from being merged by this process, by task id."""
-        return {task: obstacle.error for task, obstacle in self._obstacles.items()}
+        return self.remote.repository
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
-        queue = client.call("landing_queue", self.selection)
-        waiting = {delivery["id"] for delivery in queue}
-        self._obstacles = {
-            task: obstacle for task, obstacle in self._obstacles.items() if task in waiting
-        }
+        queue = client.call("landing_queue", self.target.selection)
+        with self.target.lock:
+            self.target.schedule.observe(list(map(_entry, queue)))
+            blocked = self.target.schedule.blocked
+            self.obstacles = {task: e for task, e in self.obstacles.items() if task in blocked}
         return queue
 
-    def land_all(self, client: Client) -> list[QueuedDelivery]:
+    def land_all(
+        self, client: Client, upkeep: Callable[[], object] = lambda: None
+    ) -> list[QueuedDelivery]:
         """
-        Try once to merge each task in the merge queue; return the tasks that remain.
+        Take turns until no delivery can advance; return those that remain.
 
-        Does nothing while another process is merging in this clone.
+        *upkeep* is called between turns and during long ones. Nothing is done while another process
+        lands in this clone.
         """
-        queue, tried = self.queue(client), set[str]()
-        if self._next(queue, tried) is None:
-            return queue
-        with suppress(Busy), self.repository.lock("landing", wait=False):
-            try:
-                while (delivery := self._next(queue, tried)) is not None:
-                    tried.add(delivery["id"])
-                    self._try(client, delivery)
-                    queue = self.queue(client)
-            finally:
-                if self.merger.worktree.folder.exists():
-                    self.merger.worktree.remove()
+        queue, recheck = self.queue(client), self._due_recheck(client)
+        if recheck is not None or self._next(queue, {}, set()) is not None:
+            with suppress(Busy), self.repository.lock("landing", wait=False):
+                mergers = [self.open_merger(job) for job in range(self.jobs)]
+                try:
+                    with ThreadPoolExecutor(self.jobs) as pool:
+                        self._dispatch(client, pool, mergers[::-1], recheck, upkeep)
+                finally:
+                    for merger in mergers:
+                        merger.close()
+            queue = self.queue(client)
+        if self.target.schedule.is_paused:
+            self._explain_pause(client, queue)
         return queue
 
-    def _next(self, queue: list[QueuedDelivery], tried: set[str]) -> QueuedDelivery | None:
-        # Of two concurrent merges only one can be pushed, so the other's check would be wasted.
-        if self.merger.shell.stopping.is_set() or any(delivery["is_held"] for delivery in queue):
-            return None
-        due = (
-            delivery
-            for delivery in queue
-            if delivery["id"] not in tried and self._is_due(delivery["id"])
-        )
-        return next(due, None)
-
-    def _is_due(self, task: str) -> bool:
-        return task not in self._obstacles or self._obstacles[task].retry_at_s <= time.monotonic()
-
-    def _try(self, client: Client, delivery: QueuedDelivery) -> None:
-        task = delivery["id"]
-        try:
-            self._land(client, delivery)
-        except MeshError as error:
-            if error.code == Conflict.code:
-                return  # Another lander has it, or the task has changed since the queue was read.
-            last = self._obstacles.get(task)
-            pause_s = RETRY_S if last is None else min(RETRY_S_MAX, 2 * last.pause_s)
-            self._obstacles[task] = _Obstacle(error, pause_s, time.monotonic() + pause_s)
-            if last is None or last.error.code != error.code:
-                hint = f" — {error.hint}" if error.hint else ""
-                client.echo(f"waiting {delivery['short']}  {error.message}{hint}")
-                if not error.retryable:
-                    # Only a person can remove this obstacle, and may not be watching the output.
-                    text = mask(f"Waiting to land: {error.message}{hint}")
-                    with suppress(MeshError):
-                        client.call("comment", {"node": task, "text": text})
-
-    def _land(self, client: Client, delivery: QueuedDelivery) -> None:
-        task, commit = delivery["id"], delivery["commit"]
-        if delivery["needs_check"] and self.merger.check is None:
-            raise Precondition(
-                "the task must pass a check before it is merged, but this command has none",
-                hint="pass --check COMMAND",
-            )
-        tip = self.remote.fetch(client)
-        landed = find_landing(self.repository, tip, delivery["key"])
-        if landed is None and commit is not None and not self.remote.obtain(client, task, commit):
-            raise Unavailable(
-                f"commit {commit[:12]} has not been pushed yet by {delivery['by']}",
-                hint=(
-                    "it is merged when that machine is back online; or run `mesh land` in that "
-                    "machine's clone"
-                ),
-            )
-        client.call("landing_claim", {"node": task, "commit": commit})
-        try:
-            for _ in range(RACES_MAX):
-                if landed is not None:
-                    self._accept(client, delivery, *landed)
-                    return
-                if self._merge_and_push(client, delivery, tip):
-                    return
-                tip = self.remote.fetch(client)
-                landed = find_landing(self.repository, tip, delivery["key"])
-            raise Unavailable(  # noqa: TRY301
-                f"the branch {self.remote.branch} changed during each of {RACES_MAX} attempts to "
-                "merge into it"
-            )
-        except BaseException:
-            with suppress(MeshError):
-                client.call("landing_release", {"node": task})
-            raise
-
-    def _merge_and_push(self, client: Client, delivery: QueuedDelivery, tip: str) -> bool:
-        """
-        Merge a task's commit onto *tip*, the target branch's head, then check and push it.
-
-        A conflict or a failed check returns the task for rework. Returns False if someone else
-        pushed first, so that the merge must be repeated.
-        """
-        task, commit = delivery["id"], delivery["commit"]
-        if commit is None:
-            self._reject(client, delivery, "it was submitted without a commit")
-            return True
-        result = self.merger.merge(tip, commit, merge_message(delivery["title"], delivery["key"]))
-        if not isinstance(result, Unchanged) and result.check is not None:
-            evidence.attach_check(self.repository, client, task, commit, result.check)
-        match result:
-            case Unchanged():
-                self._accept(client, delivery, tip, None)
-            case Rejected():
-                self._reject(client, delivery, result.reason)
-            case Merged():
-                # The task may have been cancelled or delivered again during a long check.
-                client.call("landing_claim", {"node": task, "commit": commit})
-                if not self.remote.push(client, result.commit, onto=tip):
-                    return False
-                self._accept(client, delivery, result.commit, commit)
-            case _:
-                assert_never(result)
-        return True
-
-    def _accept(
-        self, client: Client, delivery: QueuedDelivery, tip: str, merged: str | None
+    def _dispatch(
+        self,
+        client: Client,
+        pool: ThreadPoolExecutor,
+        idle: list[Merger],
+        recheck: str | None,
+        upkeep: Callable[[], object],
     ) -> None:
-        """
-        Record that the target branch contains a task's work at commit *tip*, completing the task.
+        active: dict[str, tuple[Future[bool], Merger]] = {}
+        tried: set[str] = set()
+        while True:
+            if recheck is not None and not active:
+                judge = TargetJudge(self.target, idle.pop(), client)
+                active[_RECHECK] = pool.submit(self._recheck, judge, recheck), judge.merger
+                recheck = None
+            queue = self.queue(client) if idle and _RECHECK not in active else []
+            # One at a time, so that each turn finds the claims of those ahead of it.
+            is_claiming = any(d["id"] in active and d["lander"] is None for d in queue)
+            if not is_claiming and (delivery := self._next(queue, active, tried)) is not None:
+                judge = TargetJudge(self.target, idle.pop(), client)
+                active[delivery["id"]] = pool.submit(self._try, judge, delivery), judge.merger
+                tried.add(delivery["id"])
+                is_claiming = True
+            if not active:
+                return
+            timeout_s = POLL_S / 10 if is_claiming and idle else POLL_S
+            wait([future for future, _ in active.values()], timeout_s, FIRST_COMPLETED)
+            for task in [task for task, (future, _) in active.items() if future.done()]:
+                future, merger = active.pop(task)
+                idle.append(merger)
+                if future.result():
+                    tried.clear()
+            upkeep()
 
-        The task's branches on the git server are deleted first, so that a crash cannot leave them
-        behind.
-        """
-        branch = self.remote.branch
-        self.remote.clean_up(delivery["id"], tip)
-        arguments = {"node": delivery["id"], "branch": branch, "commit": tip, "merged": merged}
-        client.call("landing_accept", arguments)
-        self.counts["unchanged" if merged is None else "landed"] += 1
-        if merged is None:
-            client.echo(f"✓ no changes {_named(delivery)}  (nothing to merge into {branch})")
+    def _next(
+        self, queue: list[QueuedDelivery], active: Collection[str], tried: set[str]
+    ) -> QueuedDelivery | None:
+        if self.shell.stopping.is_set():
+            return None
+        with self.target.lock:
+            entries = list(map(_entry, queue))
+            entry = self.target.schedule.next(entries, active, tried, time.monotonic())
+        return None if entry is None else queue[entries.index(entry)]
+
+    def _try(self, judge: TargetJudge, delivery: QueuedDelivery) -> bool:
+        """Take a turn; return whether the delivery has left the queue."""
+        try:
+            outcome = TurnRunner(judge, delivery).run()
+        except OSError as error:
+            failure = LocalError(f"the lander failed: {error}", hint="check its machine's disk")
+            self._block(judge.client, delivery, failure)
+        except MeshError as error:
+            # A conflict means that another lander has it, or that the task has changed.
+            if error.code != Conflict.code and not self.shell.stopping.is_set():
+                self._block(judge.client, delivery, error)
         else:
-            client.echo(f"✓ landed {_named(delivery)}  ({tip[:12]} on {branch})")
+            with self.target.lock:
+                self.counts[outcome] += 1
+            return True
+        return False
 
-    def _reject(self, client: Client, delivery: QueuedDelivery, reason: str) -> None:
-        client.call(
-            "landing_reject",
-            {"node": delivery["id"], "commit": delivery["commit"], "reason": reason},
-        )
-        self.counts["returned"] += 1
-        client.echo(f"returned {_named(delivery)}  {reason.splitlines()[0].rstrip(':')}")
+    def _block(self, client: Client, delivery: QueuedDelivery, error: MeshError) -> None:
+        task, code = delivery["id"], _CODES.get(type(error), error.code)
+        with self.target.lock:
+            now_s, is_lasting = time.monotonic(), not error.retryable
+            self.target.schedule.block(_entry(delivery), code, now_s, is_lasting=is_lasting)
+            last, self.obstacles[task] = self.obstacles.get(task), error
+        is_new = last is None or (type(last), last.code) != (type(error), error.code)
+        if is_new:
+            hint = f" — {error.hint}" if error.hint else ""
+            client.echo(f"waiting {delivery['short']}  {error.message}{hint}")
+        # The worker that could not publish the commit knows better why.
+        recorded = delivery["wait"] and delivery["wait"]["code"]
+        is_unexplained = recorded in {"checking", "queued", "no_lander"}
+        if is_unexplained or (
+            (code == TARGET_FAILING or is_new) and not isinstance(error, NotPublished)
+        ):
+            reason = {"message": mask(error.message)[:1_900], "hint": mask(error.hint)[:900]}
+            with suppress(MeshError):
+                arguments = {"node": task, "code": code, "needs_person": not error.retryable}
+                client.call("landing_wait", {**arguments, **reason})
+
+    # -- a target that failed -------------------------------------------------------------------
+
+    def _due_recheck(self, client: Client) -> str | None:
+        """Return the target's tip, if the target has failed and is to be checked again."""
+        schedule, now_s = self.target.schedule, time.monotonic()
+        if self.check is None or (self._watch_at_s or 0) > now_s:
+            return None
+        if self._watch_at_s is None:
+            # A failure that an earlier process found must not stay on record after its cause.
+            state = client.call("landing_target", self.target.identity)
+            if state["failing"] or state["paused"]:
+                schedule.trouble = Trouble("", Blame.TARGET, 0, 0)
+        self._watch_at_s = now_s if schedule.trouble is None else now_s + WATCH_S
+        with suppress(MeshError):
+            if schedule.trouble is not None:
+                tip = self.remote.fetch(client)
+                tree = self.repository.git("rev-parse", f"{tip}^{{tree}}")
+                return tip if schedule.must_recheck(tree, now_s) else None
+        return None
+
+    def _recheck(self, judge: TargetJudge, tip: str) -> bool:
+        with suppress(MeshError):
+            run = judge.judge(tip)
+            judge.record(tip, run if run.has_failed else None)
+            if not run.has_failed:
+                judge.client.echo(f"{self.remote.branch} passes the check")
+        return False
+
+    def _explain_pause(self, client: Client, queue: list[QueuedDelivery]) -> None:
+        error = self.target.trouble_error(command_of(self.check) or "")
+        for delivery in queue:
+            if (
+                error is not None
+                and not delivery["is_held"]
+                and delivery["id"] not in self.obstacles
+            ):
+                self._block(client, delivery, error)
 
 
-def _named(delivery: QueuedDelivery) -> str:
-    return f"{delivery['short']}  {delivery['title'][:50]}"
+def _entry(delivery: QueuedDelivery) -> Entry:
+    return Entry(delivery["id"], delivery["commit"], delivery["is_held"], tuple(delivery["after"]))

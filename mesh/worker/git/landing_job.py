@@ -15,6 +15,7 @@ from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.task_branch import ID_CHARACTERS
+from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.protocols import Client
 
 #: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
@@ -39,15 +40,21 @@ class LandingJob:
 
     def step(self, client: Client) -> bool:
         """Do what can be done now; return whether a delivery is still expected to land."""
-        lander = self.lander
         self._publisher.step(client)
-        is_lander = lander.remote.via != VIA_MESH
-        queue = lander.land_all(client) if is_lander else lander.queue(client)
+        if self.lander.remote.via != VIA_MESH:
+            self.lander.land_all(client, lambda: self._publisher.step(client))
+        return self.is_expecting(client)
+
+    def is_expecting(self, client: Client) -> bool:
+        """Return whether a delivery is still expected to land, here or on another machine."""
+        queue = self.lander.queue(client)
         now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
-        if waiting != self._queue or any(delivery["is_held"] for delivery in queue):
+        is_moving = any(delivery["lander"] for delivery in queue)
+        if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
-        self._delete_landed_branches(client, lander.remote)
-        return bool(set(waiting) - set(lander.obstacles)) and now_s < self._stall_deadline_s
+        self._delete_landed_branches(client, self.lander.remote)
+        may_land = set(waiting) - set(self.lander.obstacles)
+        return is_moving or (bool(may_land) and now_s < self._stall_deadline_s)
 
     def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
         """Delete the local branches of tasks that this clone worked on, once they are merged."""
@@ -60,7 +67,8 @@ class LandingJob:
             tip = remote.fetch(client)
         except MeshError:
             return
-        for reference in repository.references("refs/heads/mesh/", merged_into=tip):
+        rewritten = rewritten_deliveries(repository, tip)
+        for reference in repository.references("refs/heads/mesh/"):
             task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
             if f"{WORKED}/{task}" in worked:
                 with (
@@ -68,7 +76,8 @@ class LandingJob:
                     repository.lock(task, wait=False),
                     repository.lock("worktrees"),
                 ):
+                    has_landed = repository.resolve(reference) in rewritten
+                    has_landed = has_landed or repository.contains(tip, reference)
                     # `git branch` refuses a branch that is checked out.
-                    is_merged = repository.contains(tip, reference)
-                    if is_merged and repository.git.succeeds("branch", "-D", reference[11:]):
+                    if has_landed and repository.git.succeeds("branch", "-D", reference[11:]):
                         repository.git("update-ref", "-d", f"{WORKED}/{task}")

@@ -1,157 +1,127 @@
-"""Merging a delivered commit into the target and checking the result, in a private worktree."""
+"""Merging and checking in a lander's own worktree, outside the user's checkout."""
 
 from __future__ import annotations
 
-import re
+import hashlib
+import os
+import tempfile
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
-from attrs import frozen
+from attrs import define
 
 from mesh.core.errors import Precondition
 from mesh.worker.git.preparation import prepare
-from mesh.worker.git.process import MECHANICAL
+from mesh.worker.git.process import MECHANICAL, GitError
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import name_files, one_line
-from mesh.worker.git.worktree import Worktree, unresolved_files
-from mesh.worker.shell import Shell, ShellResult, mask
+from mesh.worker.git.worktree import Worktree
+from mesh.worker.shell import Shell, ShellResult
 
-_TRAILER: Final = "Mesh-Task"
-#: Shell exit codes for a program that is missing or not executable.
-_CANNOT_RUN: Final = (126, 127)
-#: Output quoted in a rejection, which is stored in the log. The attached file has more.
-_QUOTED_CHARACTERS_MAX: Final = 3_000
+#: These merges are scaffolding: only their trees land.
+_SCAFFOLDING: Final = ("--no-ff", "--commit", "--no-squash", "--no-gpg-sign")
 
 
-@frozen
-class Merged:
-    """The result of a successful merge: its commit, and the passed check if one is configured."""
-
-    commit: str
-    check: ShellResult | None
+class SigningFailed(Precondition):
+    """Git is set to sign commits, and cannot."""
 
 
-@frozen
-class Unchanged:
-    """The result of merging a task's commit that adds nothing to the target branch."""
-
-
-@frozen
-class Rejected:
-    """The result of a merge that needs rework, for example after a conflict or a failed check."""
-
-    reason: str
-    check: ShellResult | None = None
-
-
-def merge_message(title: str, key: str) -> str:
+def check_folder(repository: Repository, job: int) -> Path:
     """
-    Return the merge commit message for a task, with *key* in a `Mesh-Task` trailer.
+    Return where a lander's *job* has its worktree.
 
-    `find_landing` searches for that trailer.
+    The path is stable, since build caches are keyed by it. It is outside the checkout, since tools
+    search parent folders for modules and settings.
     """
-    return f"Merge: {one_line(title)}\n\n{_TRAILER}: {key}\n"
+    name = hashlib.sha256(os.fsencode(repository.common)).hexdigest()[:12]
+    with suppress(OSError, RuntimeError):
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").resolve()
+        if not cache.is_relative_to(repository.top):
+            folder = cache / "worknode-mesh" / "checks" / f"{name}-{job}"
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            return folder / repository.top.name
+    return Path(tempfile.mkdtemp(prefix="mesh-check-")).resolve() / repository.top.name
 
 
-def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
-    """
-    Find a task's merge commit, by its trailer `Mesh-Task: KEY`, in the history of commit *tip*.
-
-    Returns it and its second parent (the task's commit), or None if the task is not merged.
-    """
-    assert re.fullmatch(r"[a-z0-9/]+", key), "the node builds keys from an id and a number"
-    # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
-    search = ("--merges", "--max-count=1", "--parents", "-E", f"--grep=^{_TRAILER}: {key}$")
-    commits = repository.git("rev-list", *search, tip).split()
-    return (commits[0], commits[2]) if commits else None
-
-
-@frozen
+@define
 class Merger:
     """
-    Creates and checks merge commits in a private worktree, without pushing them.
-
-    The caller holds the lock that allows one merge at a time in this clone.
+    One job's worktree. The caller holds the clone's landing lock.
 
     Attributes:
-        check: A shell command that must succeed on each merge commit.
-        setup: A shell command that prepares a fresh worktree for the check.
+        check: A shell command that must succeed on each merge.
+        setup: A shell command that prepares the worktree for it, and for hooks.
+        keep: Patterns of ignored files, such as dependencies, that stay from check to check.
     """
 
     worktree: Worktree
-    branch: str
     shell: Shell
     check: str | None = None
     setup: str | None = None
+    keep: tuple[str, ...] = ()
+    #: The tree for which the worktree is set up.
+    _prepared: str | None = None
 
-    def merge(self, tip: str, commit: str, message: str) -> Merged | Unchanged | Rejected:
-        """
-        Merge a task's *commit* onto *tip*, the target branch's head, and run the check command.
+    def tree_of(self, commit: str) -> str:
+        return self.worktree.repository.git("rev-parse", f"{commit}^{{tree}}")
 
-        Raises Precondition if the check cannot run on this machine.
-        """
-        repository = self.worktree.repository
-        common = repository.git.run("merge-base", tip, commit).output.strip()
-        if not common:
-            return Rejected(f"commit {commit[:12]} has no history in common with {self.branch}")
-        if common == commit:
-            return Unchanged()
-        if unresolved := unresolved_files(repository, common, commit):
-            return Rejected(f"conflict markers are left in {name_files(unresolved)}")
-        self._reset(tip)
-        if conflicts := self.worktree.merge(commit, message, "--no-ff", "--commit", "--no-squash"):
-            return Rejected(f"merge conflict with {self.branch} in {name_files(conflicts)}")
-        merged, tree, before = self.worktree.git(
-            "rev-parse", "HEAD", "HEAD^{tree}", f"{tip}^{{tree}}"
-        ).split()
-        if tree == before:
-            return Unchanged()
-        check = self._run_check()
-        if check is None or not check.has_failed:
-            return Merged(merged, check)
-        if check.code in _CANNOT_RUN or check.command != self.check:
-            self._raise_if_machine_is_broken(tip, check)
-        output = check.output[-_QUOTED_CHARACTERS_MAX:].strip()
-        return Rejected(
-            f"`{mask(check.command)}` {check.ending} after the merge with {self.branch}:\n{output}",
-            check,
-        )
+    def merge(self, base: str, commit: str) -> str | list[str]:
+        """Return a merge of *commit* onto *base*, or the files that conflict."""
+        self._switch(base)
+        options = (*_SCAFFOLDING, "--no-verify-signatures")
+        return self.worktree.merge(commit, "Merge", *options) or self.worktree.head()
 
-    def _raise_if_machine_is_broken(self, tip: str, failed: ShellResult) -> None:
-        """
-        Raise Precondition if a command that *failed* after a merge also fails without it.
+    def commit(self, tree: str, parents: list[str], message: str, *, author_of: str | None) -> str:
+        """Create the commit that lands, signed if the user signs commits."""
+        git = self.worktree.repository.git
+        if author_of is not None:
+            listed = git("rev-list", "--max-count=1", "--format=%an%n%ae", author_of).split("\n")
+            git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
+        arguments = ["commit-tree", tree, *(word for parent in parents for word in ("-p", parent))]
+        if git.run("config", "--type=bool", "commit.gpgSign").output.strip() != "true":
+            return git(*arguments, stdin=message)
+        try:
+            return git(*arguments, "-S", stdin=message)
+        except GitError as error:
+            raise SigningFailed(
+                f"the commit cannot be signed: {error.message}",
+                hint="unlock the signing key on the lander's machine",
+            ) from error
 
-        This is only for a missing program or a failed set-up. The check is rerun on *tip*, the
-        target branch's head before the merge; the same failure there is not the task's fault.
-        """
-        self._reset(tip)
-        baseline = self._run_check()
-        if baseline is not None and (baseline.command, baseline.code) == (
-            failed.command,
-            failed.code,
-        ):
-            raise Precondition(
-                f"`{failed.command}` cannot run on this machine: {baseline.output[-300:].strip()}",
-                hint=(
-                    "correct the command or install what it needs; until then the task waits to "
-                    "be merged"
-                ),
-            )
+    def run_check(self, commit: str) -> ShellResult:
+        """Run the check on a clean checkout of *commit*; return the last step, or a failed one."""
+        assert self.check is not None
+        return self._prepare(commit) or self.shell.run(self.check, self.worktree.folder)
 
-    def _run_check(self) -> ShellResult | None:
-        if self.check is None:
-            return None
-        if failed := prepare(self.worktree, self.shell, self.setup):
-            return failed
-        return self.shell.run(self.check, self.worktree.folder)
+    def open_for_push(self, commit: str) -> Worktree:
+        """Check out exactly *commit* for the pre-push hook, with what the set-up installed."""
+        if self._prepared == self.tree_of(commit):
+            self._switch(commit)
+        else:
+            self._prepare(commit)
+        return self.worktree
 
-    def _reset(self, tip: str) -> None:
-        """Check out commit *tip* and delete all other files, so that no check affects the next."""
-        git = self.worktree.git
-        if not (
-            self.worktree.is_usable()
-            and not (self.worktree.folder / ".gitmodules").exists()
-            and git.succeeds(*MECHANICAL, "checkout", "--quiet", "--force", "--detach", tip)
-            and git.succeeds("clean", "-ffdxq")
-        ):
+    def close(self) -> None:
+        if self.worktree.folder.exists() and not self.keep:
             self.worktree.remove()
-            self.worktree.add(tip)
+        with suppress(OSError):
+            self.worktree.folder.parent.rmdir()
+
+    def _prepare(self, commit: str) -> ShellResult | None:
+        self._switch(commit, is_clean=True)
+        self._prepared = self.tree_of(commit)
+        return prepare(self.worktree, self.shell, self.setup)
+
+    def _switch(self, commit: str, *, is_clean: bool = False) -> None:
+        """Check out *commit* without untracked files; if *is_clean*, without ignored ones too."""
+        worktree, git = self.worktree, self.worktree.git
+        cleaning = ("clean", "-ffdq", *(["-x"] if is_clean else []))
+        if not (
+            worktree.is_usable()
+            and not (is_clean and (worktree.folder / ".gitmodules").exists())
+            and git.succeeds(*MECHANICAL, "checkout", "--quiet", "--force", "--detach", commit)
+            and git.succeeds(*cleaning, *(f"--exclude={pattern}" for pattern in self.keep))
+        ):
+            worktree.remove()
+            worktree.add(commit)
+            self._prepared = None

@@ -13,9 +13,10 @@ from attrs import frozen
 from mesh.core.errors import LocalError, UsageError
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.landing_job import LandingJob
-from mesh.worker.git.merge import Merger
+from mesh.worker.git.merge import Merger, check_folder
 from mesh.worker.git.remote import DEFAULT_REMOTE
 from mesh.worker.git.repository import Repository
+from mesh.worker.git.target import TargetBranch
 from mesh.worker.git.transports import open_remote
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.git.worktree import Worktree
@@ -40,6 +41,9 @@ class GitSettings:
     check_timeout: int = TIMEOUT_S
     via: str | None = None
     setup: str | None = None
+    check_jobs: int = 1
+    squash: bool = False
+    repair: bool = True
 
     def __attrs_post_init__(self) -> None:
         if self.branch is None and (self.check is not None or self.via is not None):
@@ -101,11 +105,17 @@ class GitSettings:
                 hint="use a git branch name, such as main",
             )
         remote = open_remote(repository, via, branch)
-        worktree = Worktree.named(repository, "landing")
-        merger = Merger(worktree, branch, shell, self.check or None, self.setup_in(repository))
+        check, setup = self.check or None, self.setup_in(repository)
+        keep = tuple(repository.setting("mesh.keep"))
+
+        def open_merger(job: int) -> Merger:
+            worktree = Worktree(repository, check_folder(repository, job))
+            return Merger(worktree, shell, check, setup, keep)
+
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
-        return Lander(remote, merger, selection)
+        target = TargetBranch(remote, selection, self.squash, self.repair)
+        return Lander(target, shell, open_merger, check, self.check_jobs)
 
     def workspace(
         self, folder: Path, shell: Shell, under: str | None

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mesh.worker.git import lander, server
+from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import (
     ENVIRONMENT,
@@ -24,10 +25,12 @@ Workers = Callable[..., Worker]
 
 
 @pytest.fixture(autouse=True)
-def _isolated_without_retry_delays(monkeypatch: pytest.MonkeyPatch) -> None:
+def _isolated_without_retry_delays(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in ENVIRONMENT.items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setattr(lander, "RETRY_S", 0.0)
+    monkeypatch.setattr(schedule, "RETRY_S", 0.0)
+    monkeypatch.setattr(lander, "WATCH_S", 0.0)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setattr(server, "RETRY_S", 0.0)
     monkeypatch.setattr(server, "RETRY_FACTOR", 0)
 
@@ -46,11 +49,12 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 @pytest.fixture
 def worker(origin: Path, nodes: Nodes) -> Iterator[Workers]:
     """Make a worker with a session and a clone of that name; the options are `GitSettings`."""
-    with closing(Shell(60)) as shell:
+    with ExitStack() as shells:
 
         def make(name: str = "one", node: str = "anna", **options: Any) -> Worker:
             folder = origin.parent / name
             folder = folder if folder.exists() else clone(origin, name)
+            shell = shells.enter_context(closing(Shell(options.get("check_timeout", 60))))
             return Worker.of(nodes.client(name, node), folder, shell, **options)
 
         yield make

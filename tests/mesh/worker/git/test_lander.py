@@ -60,7 +60,9 @@ def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: 
     member.do(first, "echo first > shared")
     other.do(second, "echo second > shared")
     member.land()
-    assert failure_of(nodes, second) == "Not landed: merge conflict with main in shared"
+    (attempt,) = member.client.call("brief", {"node": second})["attempts"]
+    assert attempt["reason"] == "Not landed: merge conflict with main in shared"
+    assert (member.client.stage(second), failure_of(nodes, second)) == ("ready", None)
     member.do(second, 'grep -q "^<<<<<<<" $MESH_TASK_CONFLICTS; echo both > shared')
     other.land()
     assert sh(origin, "git show main:shared") == "both"
@@ -174,11 +176,11 @@ def test_a_protected_branch_suggests_an_integration_branch(worker: Workers, orig
     assert isinstance(error, Denied) and "protected branch" in error.message
     assert "mesh land integration --instead-of main" in error.hint
     member.land()
-    (comment,) = member.client.show(task)["fields"]["comments"]
-    assert error.hint in comment["text"]
+    (queued,) = member.lander.queue(member.client)
+    assert queued["wait"]["hint"] == error.hint and queued["wait"]["needs_person"]
     assert member.client.stage(task) == "landing"
     other = worker(branch="integration")
-    other.lander.selection = {**other.lander.selection, "instead_of": "main"}
+    other.lander.target.selection["instead_of"] = "main"
     other.land()
     assert (member.client.stage(task), landed_titles(origin, "integration")) == ("done", ["Task"])
 
@@ -248,17 +250,3 @@ def test_a_shallow_clone_can_work_but_not_land(worker: Workers, origin: Path) ->
         worker(branch="main")
     member = worker()
     assert member.do(member.client.new("Task"), "touch made").outcome is Outcome.DONE
-
-
-def test_a_lander_waits_while_another_one_is_at_work(worker: Workers, origin: Path) -> None:
-    member, other = worker("one", branch="main"), worker("two", branch="main")
-    first, second = member.client.new("First"), member.client.new("Second")
-    for task in (first, second):
-        member.do(task, f"touch {task}")
-    member.client.call("landing_claim", {"node": first})
-    other.land()
-    assert landed_titles(origin) == []
-    member.client.call("landing_release", {"node": first})
-    other.land()
-    assert landed_titles(origin) == ["First", "Second"]
-    assert list((other.clone / ".git" / "mesh").iterdir()) == []

@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesh.worker.git.merge import merge_message
 from mesh.worker.git.task_branch import branch_of
 from mesh.worker.protocols import Abort, Outcome
 from tests.mesh.worker.git.conftest import Workers
@@ -205,7 +204,6 @@ def test_the_agents_own_done_waits_for_the_commit(worker: Workers) -> None:
 
 @settings(max_examples=50, derandomize=True)
 @given(st.text())
-def test_any_title_gives_a_plain_branch_name_and_one_trailer(title: str) -> None:
+def test_any_title_gives_a_plain_branch_name(title: str) -> None:
     name = branch_of("abcdefgh234", title).removeprefix("mesh/abcdefgh")
     assert all(c in "-0123456789abcdefghijklmnopqrstuvwxyz" for c in name)
-    assert merge_message(title, "key").splitlines()[1:] == ["", "Mesh-Task: key"]

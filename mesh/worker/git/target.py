@@ -1,0 +1,121 @@
+"""A lander's target, and running the check on it alone."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from attrs import define, field, frozen
+
+from mesh.core.errors import Precondition
+from mesh.worker.git import trailers
+from mesh.worker.git.merge import Merger
+from mesh.worker.git.remote import Remote
+from mesh.worker.protocols import Client
+from mesh.worker.queue import turn as steps
+from mesh.worker.queue.schedule import Blame, Schedule
+from mesh.worker.shell import ShellResult, mask
+
+#: Output quoted in the log. The attached file has more.
+_QUOTED_CHARACTERS_MAX: Final = 2_900
+
+
+class TargetFails(Precondition):
+    """The check fails on the target alone."""
+
+
+class LanderPaused(Precondition):
+    """The check fails on the target here, but passes on another machine."""
+
+
+@frozen
+class TargetBranch:
+    """
+    What all turns of one lander share.
+
+    Attributes:
+        selection: The arguments of `landing_queue`.
+        repairs: Whether a failing target gets a repair task.
+        lock: Guards *schedule*.
+    """
+
+    remote: Remote
+    selection: Mapping[str, Any]
+    squash: bool = False
+    repairs: bool = True
+    schedule: Schedule = field(factory=Schedule)
+    lock: threading.Lock = field(factory=threading.Lock)
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        return {"repository": self.selection["repository"], "branch": self.remote.branch}
+
+    def trouble_error(self, command: str) -> Precondition | None:
+        """Return why deliveries wait, while the check fails on the target."""
+        branch, trouble = self.remote.branch, self.schedule.trouble
+        if trouble is None:
+            return None
+        if trouble.blame is Blame.TARGET:
+            return TargetFails(
+                f"`{command}` fails on {branch} itself, also without this task",
+                hint=f"push a fix to {branch}, or mark a task as the repair: "
+                f"mesh update TASK --set repairs={branch}",
+            )
+        return LanderPaused(
+            f"`{command}` fails on {branch} on this lander's machine, but passes on another",
+            hint="see its output: mesh health; then fix that machine, or land from another",
+        )
+
+
+@define
+class TargetJudge:
+    """Runs the check on the target alone, and tells the node and the schedule the outcome."""
+
+    target: TargetBranch
+    merger: Merger
+    client: Client
+
+    def judge(self, commit: str) -> ShellResult:
+        """Check *commit*, once more if it fails, and return the last run."""
+        turn = steps.Turn(self.target.schedule, has_check=True, patience_s=0)
+        event: steps.Event = steps.OnlyTarget(self.merger.tree_of(commit))
+        result = None
+        while isinstance(self.step(turn, event), steps.Check):
+            result = self.merger.run_check(commit)
+            event = steps.Checked(not result.has_failed)
+        assert result is not None
+        return result
+
+    def step(self, turn: steps.Turn, event: steps.Event) -> steps.Action:
+        with self.target.lock:
+            return turn.handle(event, time.monotonic())
+
+    def record(self, tip: str, failure: ShellResult | None, waiting: str | None = None) -> None:
+        """Record that *tip* has passed, or failed with *failure* while a task is *waiting*."""
+        target, tree = self.target, self.merger.tree_of(tip)
+        arguments = {
+            **target.identity,
+            "commit": tip,
+            "tree": tree,
+            "command": command_of(self.merger.check),
+            "passed": failure is None,
+            "output": failure and f"{quoted(failure)}\n({failure.ending})".strip(),
+            "repair": target.repairs,
+            "under": target.selection.get("under"),
+            "node": waiting,
+            "landed": failure and trailers.landed_task(target.remote.repository, tip),
+        }
+        blame = self.client.call("landing_target_record", arguments)["blame"]
+        with target.lock:
+            target.schedule.judge_target(tree, Blame(blame) if blame else None, time.monotonic())
+
+
+def command_of(check: str | None) -> str | None:
+    """Return the check as it may be stored in the log."""
+    return check and mask(check)[:1_000]
+
+
+def quoted(run: ShellResult) -> str:
+    return run.output[-_QUOTED_CHARACTERS_MAX:].strip()

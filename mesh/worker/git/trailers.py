@@ -1,0 +1,71 @@
+"""The messages of landing commits, and finding those commits again by their trailers."""
+
+from __future__ import annotations
+
+import re
+from string import Template
+from typing import TYPE_CHECKING, Final
+
+from mesh.worker.git.process import is_commit_id, valid_unicode
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.task_branch import one_line
+
+if TYPE_CHECKING:
+    from mesh.features.landing.queue import QueuedDelivery
+
+#: The file on the target that has the template of a squashed commit's message.
+TEMPLATE_PATH: Final = ".mesh/commit.txt"
+_TASK: Final = "Mesh-Task"
+#: Names the delivered commit where that is not the second parent.
+_DELIVERED: Final = "Mesh-Commit"
+_TEMPLATE_CHARACTERS_MAX: Final = 10_000
+#: Landings that are searched for a delivered commit. A guess: many nights of work.
+_RECENT_MAX: Final = 2_000
+
+
+def landing_message(
+    repository: Repository, delivery: QueuedDelivery, tip: str, merged: str | None
+) -> str:
+    """Return the message of a commit on *tip* whose second parent is *merged*; None to squash."""
+    title = one_line(delivery["title"]) or f"Task {delivery['short']}"
+    text = f"Merge: {title}"
+    if merged is None:
+        stored = repository.git.run("cat-file", "blob", f"{tip}:{TEMPLATE_PATH}").output
+        template = "\n".join(valid_unicode(stored[:_TEMPLATE_CHARACTERS_MAX]).splitlines())
+        text = Template(template.strip("\ufeff \n").replace("\0", "") or "$title").safe_substitute(
+            title=title, id=delivery["short"], by=one_line(delivery["by"])
+        )
+    # A title must not pass for another task's trailer.
+    text = re.sub(f"(?im)^({_TASK}|{_DELIVERED}):", r"\1", text)
+    text += f"\n\n{_TASK}: {delivery['key']}\n"
+    return text if merged == delivery["commit"] else f"{text}{_DELIVERED}: {delivery['commit']}\n"
+
+
+def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
+    """Return the commit in *tip*'s history that landed *key*, and the commit that was delivered."""
+    assert re.fullmatch(r"[a-z0-9/]+", key), "the node builds keys from an id and a number"
+    # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
+    search = ("--max-count=1", "-E", f"--grep=^{_TASK}: {key}$", "--format=%P%n%B")
+    found = repository.git("rev-list", *search, tip).split("\n", 2)
+    if len(found) < 3:
+        return None
+    commit, parents = found[0].removeprefix("commit "), found[1].split()
+    return commit, next(
+        filter(is_commit_id, [*_values(found[2], _DELIVERED), *parents[1:], commit])
+    )
+
+
+def landed_task(repository: Repository, commit: str) -> str | None:
+    """Return the id of the task that *commit* landed."""
+    keys = _values(repository.git("rev-list", "--max-count=1", "--format=%B", commit), _TASK)
+    return keys[-1].partition("/")[0] if keys else None
+
+
+def rewritten_deliveries(repository: Repository, tip: str) -> set[str]:
+    """Return the delivered commits that recently landed on *tip* squashed or replayed."""
+    recent = repository.git("rev-list", f"--max-count={_RECENT_MAX}", "--format=%B", tip)
+    return set(_values(recent, _DELIVERED))
+
+
+def _values(messages: str, trailer: str) -> list[str]:
+    return re.findall(f"(?m)^{trailer}: ([a-z0-9/]{{1,100}})$", messages)

@@ -1,0 +1,331 @@
+"""Carrying out one turn: the I/O around the state machine in `mesh.worker.queue.turn`."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, assert_never
+
+from attrs import define, field
+
+from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
+from mesh.worker.git import evidence, trailers, vetting
+from mesh.worker.git.check_files import check_files
+from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.protection import hold_for_review
+from mesh.worker.git.remote import ChangeRefused, Remote
+from mesh.worker.git.target import TargetJudge, command_of, quoted
+from mesh.worker.git.task_branch import name_files
+from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.protocols import Client
+from mesh.worker.queue import turn as steps
+from mesh.worker.shell import ShellResult, mask
+
+if TYPE_CHECKING:
+    from mesh.features.landing.queue import QueuedDelivery
+
+#: How often a turn that waits for the deliveries ahead looks at the queue.
+AWAIT_POLL_S: Final = 0.25
+#: Shell exit codes for a program that is missing or not executable.
+_CANNOT_RUN: Final = (126, 127)
+_FILES_MAX: Final = 20
+
+
+class NotPublished(Unavailable):
+    """The delivered commit has not reached this clone."""
+
+
+class PrerequisitePending(Unavailable):
+    """A delivery is stacked on one that has not landed."""
+
+
+@define
+class TurnRunner:
+    """Lands or returns one delivery, or raises the MeshError for which it waits."""
+
+    judge: TargetJudge
+    delivery: QueuedDelivery
+    _tip: str = ""
+    #: The claimed deliveries ahead, at the last merge.
+    _ahead: list[QueuedDelivery] = field(factory=list)
+    _merge: str = ""
+    _vetted: Vetted | None = None
+    _conflicts: list[str] = field(factory=list)
+    #: The latest run on each tree, and on the target.
+    _runs: dict[str, ShellResult] = field(factory=dict)
+    _target_run: ShellResult | None = None
+
+    @property
+    def _remote(self) -> Remote:
+        return self.judge.target.remote
+
+    @property
+    def _client(self) -> Client:
+        return self.judge.client
+
+    @property
+    def _task(self) -> dict[str, Any]:
+        return {"node": self.delivery["id"]}
+
+    def run(self) -> str:
+        """Return the outcome: `landed`, `unchanged` or `returned`."""
+        delivery, merger = self.delivery, self.judge.merger
+        self._require_means()
+        self._client.call("landing_claim", {**self._task, "commit": delivery["commit"]})
+        turn = steps.Turn(
+            self.judge.target.schedule,
+            has_check=merger.check is not None,
+            patience_s=merger.shell.timeout_s,
+            is_repair=delivery["is_repair"],
+        )
+        try:
+            outcome = self._perform(steps.Merge(predict=True))
+            while not isinstance(outcome, str):
+                outcome = self._perform(self.judge.step(turn, outcome))
+        except BaseException:
+            with suppress(MeshError):
+                self._client.call("landing_release", self._task)
+            raise
+        return outcome
+
+    def _require_means(self) -> None:
+        """Raise unless this lander has the check and the commit, before it writes a claim."""
+        delivery, remote, client = self.delivery, self._remote, self._client
+        if delivery["needs_check"] and self.judge.merger.check is None:
+            raise Precondition(
+                "the task must pass a check before it is merged, but this command has none",
+                hint="pass --check COMMAND",
+            )
+        tip, commit = remote.fetch(client), delivery["commit"]
+        if (
+            commit is not None
+            and not remote.obtain(client, delivery["id"], commit)
+            and trailers.find_landing(remote.repository, tip, delivery["key"]) is None
+        ):
+            raise NotPublished(
+                f"commit {commit[:12]} has not been pushed yet by {delivery['by']}",
+                hint="it lands when that machine is back online; or run `mesh land` in its clone",
+            )
+
+    def _perform(self, action: steps.Action) -> steps.Event | str:
+        match action:
+            case steps.Merge(predict):
+                return self._fetch_and_merge(predict=predict)
+            case steps.Check(on_target):
+                return self._check(on_target=on_target)
+            case steps.Await(until_s):
+                return self._await(until_s)
+            case steps.Push(is_flaky):
+                return self._push(is_flaky=is_flaky)
+            case steps.Return():
+                return self._return(action)
+            case steps.TargetJudged(_, is_fresh):
+                raise self._target_error(is_fresh=is_fresh)
+            case steps.GiveUp():
+                raise Unavailable(
+                    f"{self._remote.branch} moved before each of {steps.RACES_MAX} pushes"
+                )
+            case _:
+                assert_never(action)
+
+    # -- merging --------------------------------------------------------------------------------
+
+    def _claimed_ahead(self) -> list[QueuedDelivery]:
+        """Read the queue again. Raises Conflict if this turn's delivery or claim is gone."""
+        queue = self._client.call("landing_queue", {**self.judge.target.selection, "claimed": True})
+        key = self.delivery["id"], self.delivery["commit"]
+        for at, other in enumerate(queue):
+            if (other["id"], other["commit"]) == key and not other["is_held"]:
+                self.delivery = other
+                return queue[:at]
+        raise Conflict(f"task {self.delivery['short']} is no longer this lander's to land")
+
+    def _fetch_and_merge(self, *, predict: bool) -> steps.Event | str:
+        # The queue first: a delivery that has left it is then in the fetched target.
+        self._ahead = self._claimed_ahead()
+        delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
+        tip = self._tip = self._remote.fetch(self._client)
+        if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
+            return self._accept_found(*landed)
+        base, included = self._predict() if predict else (tip, set())
+        if not included.issuperset(delivery["after"]):
+            raise PrerequisitePending("a prerequisite has to land first", hint="see: mesh report")
+        vetted = vetting.vet(self._client, repository, delivery, base)
+        merge = merger.merge(base, vetted.commit) if isinstance(vetted, Vetted) else []
+        tree = merger.tree_of(merge) if isinstance(merge, str) else None
+        if base != tip:
+            self._merge = merge if isinstance(merge, str) else ""
+            return steps.Merged(merger.tree_of(tip), tree, is_predicted=True)
+        return self._on_real_merge(vetted, merge, tree)
+
+    def _predict(self) -> tuple[str, set[str]]:
+        """Merge the deliveries ahead onto the tip; return that, and the tasks that it has."""
+        remote, merger, base, included = self._remote, self.judge.merger, self._tip, set[str]()
+        for other in self._ahead:
+            with suppress(MeshError):
+                if not included.issuperset(other["after"]) or not (
+                    other["commit"] and remote.obtain(self._client, other["id"], other["commit"])
+                ):
+                    continue
+                commit = vetting.predict(remote.repository, other, base)
+                if commit is not None and isinstance(merge := merger.merge(base, commit), str):
+                    included.add(other["id"])
+                    base = base if merger.tree_of(merge) == merger.tree_of(base) else merge
+        return base, included
+
+    def _on_real_merge(
+        self,
+        vetted: Vetted | Rejected | Unchanged | OnTarget,
+        merge: str | list[str],
+        tree: str | None,
+    ) -> steps.Event | str:
+        merger, tip, delivered = self.judge.merger, self._tip, self.delivery["commit"]
+        target_tree = merger.tree_of(tip)
+        if isinstance(vetted, Rejected):
+            return self._reject(vetted)
+        if isinstance(vetted, OnTarget):
+            return self._accept_found(tip, delivered or tip)
+        if isinstance(vetted, Unchanged) or tree == target_tree:
+            return self._accept(tip, None)
+        self._vetted, self._conflicts = vetted, [] if isinstance(merge, str) else merge
+        if tree is not None:
+            second = None if self.judge.target.squash else vetted.commit
+            message = trailers.landing_message(self._remote.repository, self.delivery, tip, second)
+            parents = [tip] if second is None else [tip, second]
+            self._merge = merger.commit(
+                tree, parents, message, author_of=None if second else delivered
+            )
+        return steps.Merged(target_tree, tree, is_predicted=False)
+
+    # -- checking -------------------------------------------------------------------------------
+
+    def _check(self, *, on_target: bool) -> steps.Checked:
+        merger, wait = self.judge.merger, self.delivery["wait"]
+        if wait is not None and wait["code"] not in {"checking", "queued"}:
+            self._client.call("landing_wait", self._task)
+        result = merger.run_check(self._tip if on_target else self._merge)
+        if on_target:
+            self._target_run = result
+        else:
+            self._runs[merger.tree_of(self._merge)] = result
+        return steps.Checked(not result.has_failed)
+
+    def _await(self, until_s: float) -> steps.Woken:
+        known = [(other["id"], other["commit"]) for other in self._ahead]
+        while time.monotonic() < until_s:
+            if [(other["id"], other["commit"]) for other in self._claimed_ahead()] != known:
+                break
+            if self.judge.merger.shell.stopping.wait(AWAIT_POLL_S):
+                raise Unavailable("the lander was stopped")
+        return steps.Woken()
+
+    def _attach_run(self) -> ShellResult | None:
+        """Attach this turn's latest run on the merge to the task, and return it."""
+        run = self._runs.pop(self.judge.merger.tree_of(self._merge), None)
+        if run is not None:
+            self._attach(run)
+        return run
+
+    def _attach(self, run: ShellResult) -> None:
+        task, commit = self.delivery["id"], self.delivery["commit"] or ""
+        evidence.attach_check(self._remote.repository, self._client, task, commit, run)
+
+    def _target_error(self, *, is_fresh: bool) -> MeshError:
+        run = self._target_run
+        if is_fresh and run is not None:
+            if run.code in _CANNOT_RUN:
+                return Precondition(
+                    f"`{mask(run.command)}` cannot run on this machine: {quoted(run)[-300:]}",
+                    hint="correct the command, or install what it needs",
+                )
+            self.judge.record(self._tip, run, self.delivery["id"])
+        error = self.judge.target.trouble_error(command_of(self.judge.merger.check) or "")
+        return error or Unavailable(f"{self._remote.branch} has changed during its check")
+
+    # -- ending the turn ------------------------------------------------------------------------
+
+    def _push(self, *, is_flaky: bool) -> steps.Event | str:
+        merger, delivery, remote = self.judge.merger, self.delivery, self._remote
+        assert self._vetted is not None
+        commands = filter(None, (merger.check, merger.setup) if merger.check else ())
+        flagged = check_files(remote.repository, self._tip, self._vetted.files, commands)
+        if flagged and delivery["is_repair"]:
+            hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
+        self._attach_run()
+        worktree = merger.open_for_push(self._merge)
+        outcome = "passed" if merger.check else "unchecked"
+        names = [valid_unicode(name) for name in flagged[:_FILES_MAX]] if merger.check else []
+        self._client.call("landing_sync", {})
+        self._write_receipt(self._merge, outcome=outcome, flaky=is_flaky, check_files=names)
+        try:
+            if not remote.push(
+                self._client, self._merge, onto=self._tip, worktree=worktree, task=delivery["id"]
+            ):
+                return steps.Raced()
+        except ChangeRefused as error:
+            return self._reject(Rejected(mask(error.message), "refused"))
+        with self.judge.target.lock:
+            self.judge.target.schedule.pushed()
+        outcome = self._accept(self._merge, delivery["commit"], " (flaky)" if is_flaky else "")
+        if merger.check:
+            self.judge.record(self._merge, None)
+        return outcome
+
+    def _write_receipt(self, commit: str, **details: Any) -> None:
+        """Record a receipt. Raises Conflict if the delivery may no longer land."""
+        merger = self.judge.merger
+        what = {"delivered": self.delivery["commit"] or commit, "commit": commit}
+        checked = {"tree": merger.tree_of(commit), "command": command_of(merger.check)}
+        self._client.call("landing_receipt", {**self._task, **what, **checked, **details})
+
+    def _accept_found(self, commit: str, merged: str) -> str:
+        """Complete a task whose work is on the target, after a check if no lander has made one."""
+        if commit in self.delivery["receipts"]:
+            return self._accept(commit, merged)
+        outcome = "unchecked"
+        if self.judge.merger.check is not None:
+            run = self.judge.judge(commit)
+            self._attach(run)
+            outcome = "failed" if run.has_failed else "passed"
+            if commit == self._tip and run.code not in _CANNOT_RUN:
+                self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
+        self._write_receipt(commit, outcome=outcome, found=True)
+        later = "" if outcome == "unchecked" else f"; the check has since {outcome}"
+        return self._accept(commit, merged, f" (found there unchecked{later})")
+
+    def _accept(self, commit: str, merged: str | None, note: str = "") -> str:
+        branch, task = self._remote.branch, self.delivery["id"]
+        # First, so that a crash cannot leave the task's branches on the server.
+        self._remote.clean_up(task, commit, delivered=merged or self.delivery["commit"])
+        arguments = {**self._task, "branch": branch, "commit": commit, "merged": merged}
+        self._client.call("landing_accept", arguments)
+        if merged is None:
+            self._client.echo(f"✓ no changes {self._name}  (nothing to merge into {branch})")
+            return "unchanged"
+        self._client.echo(f"✓ landed {self._name}  ({commit[:12]} on {branch}){note}")
+        return "landed"
+
+    def _return(self, action: steps.Return) -> str:
+        branch = self._remote.branch
+        if action.is_conflict:
+            reason = f"merge conflict with {branch} in {name_files(self._conflicts)}"
+            return self._reject(Rejected(reason, "conflict", tuple(self._conflicts)))
+        if action.target_passed:
+            self.judge.record(self._tip, None)
+        run = self._attach_run()
+        assert run is not None
+        ending = f"`{mask(run.command)}` {run.ending} after the merge with {branch}"
+        return self._reject(Rejected(f"{ending}:\n{quoted(run)}"))
+
+    def _reject(self, rejected: Rejected) -> str:
+        files = [valid_unicode(name)[-200:] for name in rejected.files[:_FILES_MAX]]
+        why = {"reason": rejected.reason, "cause": rejected.cause, "files": files}
+        self._client.call(
+            "landing_reject", {**self._task, "commit": self.delivery["commit"], **why}
+        )
+        self._client.echo(f"returned {self._name}  {rejected.reason.splitlines()[0].rstrip(':')}")
+        return "returned"
+
+    @property
+    def _name(self) -> str:
+        return f"{self.delivery['short']}  {self.delivery['title'][:50]}"
