@@ -127,6 +127,8 @@ def work(
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
     workspace, landing = options.workspace(Path.cwd(), shell, under)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
+    if agents.agent and landing:
+        task_filter["repairs"] = True
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)

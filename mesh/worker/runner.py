@@ -110,7 +110,7 @@ class Worker:
         try:
             threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
             if self.landing is not None:
-                self._start(self._keep_landing)
+                self._start(partial(self._keep_landing, self.landing))
             self._monitor(threads, registration)
             self._shut_down(threads)
         finally:
@@ -311,25 +311,29 @@ class Worker:
 
         A merge may complete a task and so unblock others.
         """
-        if self._land():
-            self._closing.wait(_IDLE_S)
+        # This job must stay free for tasks, so it never lands anything itself.
+        if not self._landing_lock.acquire(timeout=_IDLE_S):
             return False
-        return self._is_empty(job)
+        try:
+            is_expecting = self.landing is not None and self.landing.is_expecting(self.connection)
+        except (MeshError, OSError) as error:
+            self.connection.note(f"landing: {error}")
+            is_expecting = False
+        finally:
+            self._landing_lock.release()
+        if is_expecting:
+            self._closing.wait(_IDLE_S / 4)
+        return not is_expecting and self._is_empty(job)
 
-    def _land(self) -> bool:
-        with self._landing_lock:
-            if self.landing is None or self._closing.is_set():
-                return False
-            try:
-                return self.landing.step(self.connection)
-            except (MeshError, OSError) as error:
-                self.connection.note(f"landing: {error}")
-                return False
-
-    def _keep_landing(self) -> None:
+    def _keep_landing(self, landing: LandingJob) -> None:
         while not self._closing.is_set():
             self._attempt_ended.clear()
-            self._land()
+            with self._landing_lock:
+                try:
+                    if not self._closing.is_set():
+                        landing.step(self.connection)
+                except (MeshError, OSError) as error:
+                    self.connection.note(f"landing: {error}")
             self._attempt_ended.wait(_IDLE_S)
 
 

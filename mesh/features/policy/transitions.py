@@ -21,6 +21,7 @@ from mesh.core.writes import (
     Create,
     FinishTask,
     Move,
+    ReleaseTask,
     RemoveFromSet,
     SetRegister,
     Write,
@@ -94,7 +95,10 @@ def _check_task(
     is_delivery = any(
         isinstance(write, AddToSet) and write.name == DELIVERED_ATTEMPTS for write in batch
     )
-    if (NS_PLAIN, DELIVERED) in registers and not is_delivery and _is_reviewed(context, task_id):
+    # Only the holder can release, so only a lander can withdraw a delivery this way.
+    is_withdrawal = registers.get((NS_PLAIN, DELIVERED)) is None and ReleaseTask(task_id) in batch
+    is_edited = (NS_PLAIN, DELIVERED) in registers and not (is_delivery or is_withdrawal)
+    if is_edited and _is_reviewed(context, task_id):
         short = short_id(context.node.replica, task_id)
         raise Precondition(
             f"the field {DELIVERED} of task {short} can be written only by `mesh done`",
