@@ -20,6 +20,7 @@ from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
 from mesh.worker.agents.transcript import Launch
+from mesh.worker.confinement import is_confined
 from mesh.worker.programs import find_program
 from mesh.worknode.text import parse_duration
 
@@ -140,7 +141,9 @@ class AgentOptions:
     def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
         """Return the `AgentDriver` that runs the chosen coding agent with extra *arguments*."""
         assert self.agent is not None
-        server = (*shlex.split(mesh_command(app)), "mcp")
+        program, *home = shlex.split(mesh_command(app))
+        # A confined agent has another home, which MESH_HOME names.
+        server = (program, *(() if is_confined() else home), "mcp")
         launch = Launch(self.model or role_model, server, arguments=tuple(arguments))
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True}

@@ -30,12 +30,28 @@ def _argv(launch: Launch) -> list[str]:
     table = ", ".join(f"{key}={json.dumps(v, ensure_ascii=False)}" for key, v in server.items())
     return [
         *("codex", "exec", *launch.default("--json")),
-        *launch.default("--sandbox", "workspace-write", unless=_SANDBOX_OPTIONS),
+        *_sandbox(launch),
         *launch.default("--skip-git-repo-check"),
-        *(word for folder in launch.git_folders for word in ("--add-dir", str(folder))),
         *("--config", f"mcp_servers.mesh={{{table}}}"),
         *launch.model_option,
     ]
+
+
+def _sandbox(launch: Launch) -> list[str]:
+    """Return the options that let it commit, but not write git's hooks or configuration."""
+    mode = "danger-full-access" if launch.is_confined else "workspace-write"
+    option, git = launch.default("--sandbox", mode, unless=_SANDBOX_OPTIONS), launch.git
+    if launch.is_confined or git is None:
+        return option
+    if git.is_linked or not option:
+        folders = git.for_commits()[0 if git.is_linked else 1 :]
+        return [*option, *(word for folder in folders for word in ("--add-dir", str(folder)))]
+    # In the main checkout, git creates files next to its configuration. Only a permission profile
+    # can make exceptions inside a writable folder.
+    access = {git.directory: "write", **dict.fromkeys(git.protected(), "read")}
+    rules = (f'{json.dumps(str(path), ensure_ascii=False)}="{to}"' for path, to in access.items())
+    profile = f'permissions.mesh={{extends=":workspace", filesystem={{{", ".join(rules)}}}}}'
+    return ["--config", 'default_permissions="mesh"', "--config", profile]
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -83,7 +99,7 @@ def reset_time(message: str, now: datetime) -> float | None:
 
 PROFILE: Final = Profile(
     "codex",
-    "write to its folder and that repository's git data, run shell commands in its sandbox "
+    "write to its folder and the git data that a commit needs, run shell commands in its sandbox "
     "without network, and use the mesh's tools",
     _argv,
     _read_event,

@@ -13,14 +13,15 @@ from attrs import evolve, field, frozen
 
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
+from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode
 from mesh.worker.agents.jobs import Job, Work
 from mesh.worker.agents.prompt import render
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
-from mesh.worker.git.process import Git
 from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Assignment, Checkout, Command
+from mesh.worker.sandbox.layout import Layout
 
 #: The agents whose programs are known, by name.
 PROFILES: Final = {
@@ -44,7 +45,7 @@ class AgentDriver:
 
     def argv(self, folder: Path) -> tuple[str, ...]:
         """Return the command line that starts the coding agent in *folder*."""
-        launch = evolve(self.launch, git_folders=_git_folders(folder))
+        launch = evolve(self.launch, git=Layout.of(folder), is_confined=confinement.is_confined())
         return (*self.profile.argv(launch), *launch.arguments)
 
     def start(self, assignment: Assignment, checkout: Checkout) -> AgentRun:
@@ -59,8 +60,9 @@ class AgentDriver:
         return AgentRun(command, self.profile, attempt, Transcript(model=model), job)
 
     def _job(self, assignment: Assignment, checkout: Checkout) -> Job:
+        briefing = f"{checkout.briefing}\n{confinement.current().briefing}"
         return Work(
-            render(self.template, assignment.task, brief_of(assignment), checkout.briefing),
+            render(self.template, assignment.task, brief_of(assignment), briefing),
             "finish" in self.template.get_identifiers() or "DONE:" in self.template.template,
             self.requires_verdict,
             partial(_has_reported, assignment),
@@ -74,10 +76,3 @@ def _has_reported(assignment: Assignment) -> bool:
         state = ClaimState(status["state"])
         return state in {ClaimState.COMPLETED, ClaimState.DELIVERED} or "has_result" in status
     return False
-
-
-def _git_folders(folder: Path) -> tuple[Path, ...]:
-    with suppress(MeshError):
-        output = Git(folder)("rev-parse", "--git-common-dir", "--git-dir")
-        return tuple(dict.fromkeys((folder / line).resolve() for line in output.splitlines()))
-    return ()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from pathlib import Path
 from typing import Any, Final
 
 from attrs import define, evolve, field, frozen
 
 from mesh.worker.protocols import Fault
+from mesh.worker.sandbox.layout import Layout
 
 #: Of a longer answer, the end is kept.
 ANSWER_CHARACTERS_MAX: Final = 200_000
@@ -133,13 +133,15 @@ class Launch:
 
     Attributes:
         mcp_server: The command that starts this program's MCP server.
-        git_folders: The checkout's git directories, which the agent must write to commit.
+        git: The checkout's git directories, some of which the agent must write to commit.
+        is_confined: Whether it runs in the worker's sandbox, and so needs none of its own.
         arguments: The user's own, which follow the profile's.
     """
 
     model: str | None
     mcp_server: tuple[str, ...]
-    git_folders: tuple[Path, ...] = ()
+    git: Layout | None = None
+    is_confined: bool = False
     arguments: tuple[str, ...] = ()
 
     def default(self, option: str, *values: str, unless: Sequence[str] = ()) -> list[str]:
