@@ -85,7 +85,7 @@ def test_a_landing_without_a_check_or_a_change_is_not_checked(worker, nodes):
 
 @pytest.mark.full
 def test_a_failing_target_gets_one_repair_and_costs_no_attempt(worker, origin, nodes, tmp_path):
-    check, runs = counting(tmp_path, "test ! -e broken")
+    check, runs = counting(tmp_path, "! ls bro*")
     member = worker(branch="main", check=check)
     push_as_person(origin, "touch broken")
     tasks = [member.client.new(name, set=[["max_retries", 0]]) for name in "ab"]
