@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cli.client.session import find_session
 from cli.commands.work import connect
 from cli.output.gates import gate_check
+from cli.worker.sandbox_options import SandboxOptions
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.gates import run_gates
@@ -50,7 +51,9 @@ def _check(app: App, args: dict[str, Any]) -> int:
     commit = info["commit"] if info["is_check"] else None
     if commit is not None:
         _fetch(app, info["id"], commit)
-    found = run_gates(Path.cwd(), commit, info["gates"], [] if args.get("all") else info["files"])
+    files = [] if args.get("all") else info["files"]
+    with SandboxOptions.of_gates().enforce(app.home):
+        found = run_gates(Path.cwd(), commit, info["gates"], files)
     status = None
     if info["is_check"]:
         verdict = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -17,7 +18,7 @@ from click.core import ParameterSource
 from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import MeshError, NotFound, Precondition, UsageError
 from mesh.operations.version import CONFINE
-from mesh.worker.git.process import Git
+from mesh.worker.git.process import GIT, Git
 
 if TYPE_CHECKING:
     from mesh.storage.home import Home
@@ -76,9 +77,12 @@ class SandboxOptions:
             return cls()
         if _INHERITED in os.environ:
             return cls(**json.loads(os.environ[_INHERITED]))
+        if shutil.which(GIT) is None:
+            return cls()
         git = Git(Path.cwd())
-        flag = git.run("config", "--type=bool", "--default=false", "mesh.sandbox").output
-        return cls(flag != "false\n", git.run("config", "mesh.wrap").output.strip() or None)
+        # An invalid value is an error, and must not mean "off".
+        flag = git("config", "--type=bool", "--default=false", "mesh.sandbox")
+        return cls(flag == "true", git.run("config", "mesh.wrap").output.strip() or None)
 
     @property
     def is_on(self) -> bool:
@@ -95,7 +99,7 @@ class SandboxOptions:
         if not is_ours or ("gate", "check") not in (words[1:3], words[3:5]):
             return toolkit
         environment = {**toolkit.environment, _INHERITED: json.dumps(asdict(self))}
-        return evolve(toolkit, environment=environment)
+        return evolve(toolkit, environment=environment, is_trusted=True)
 
     def enforce(self, home: Home, agent: str | None = None) -> AbstractContextManager[None]:
         """Confine the commands that start in the block. Raises Precondition if that fails."""

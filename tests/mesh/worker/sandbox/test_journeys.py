@@ -113,3 +113,13 @@ def test_a_dry_run_prints_the_policy_without_values(site):
     assert policy["hosts"][:2] == ["shop.example", "api.anthropic.com"]
     assert policy["write"][0] == str(site.clone) and "/usr" in policy["read"]
     assert "ANTHROPIC_API_KEY" in policy["variables"] and "OTHER" not in policy["variables"]
+
+
+def test_a_validator_confines_the_gates(site):
+    (site.home / "private").write_text("secret")
+    site.start_node()
+    task = site.task("Greet")
+    site.machine.ok("gate", "add", "confined", "--run", f"test ! -e {site.home}/private")
+    site.work("--worktree", "--", "touch", "hi")
+    run = site.work("--sandbox", "--", "mesh", "gate", "check")
+    assert site.machine.ok("show", task)["stage"] == "done", (run.stdout, run.stderr)
