@@ -19,6 +19,7 @@ _TASK: Final = "Mesh-Task"
 #: Names the delivered commit where that is not the second parent.
 _DELIVERED: Final = "Mesh-Commit"
 _TEMPLATE_CHARACTERS_MAX: Final = 10_000
+_CO_AUTHORS_MAX: Final = 20
 #: Landings that are searched for a delivered commit. A guess: many nights of work.
 _RECENT_MAX: Final = 2_000
 
@@ -37,8 +38,17 @@ def landing_message(
         )
     # A title must not pass for another task's trailer.
     text = re.sub(f"(?im)^({_TASK}|{_DELIVERED}):", r"\1", text)
-    text += f"\n\n{_TASK}: {delivery['key']}\n"
+    credits_ = _co_authors(repository, tip, delivery["commit"]) if merged is None else ""
+    text += f"\n\n{credits_}{_TASK}: {delivery['key']}\n"
     return text if merged == delivery["commit"] else f"{text}{_DELIVERED}: {delivery['commit']}\n"
+
+
+def _co_authors(repository: Repository, tip: str, commit: str | None) -> str:
+    """Return trailers for those whose credit a squash under *commit*'s author would lose."""
+    people = "--format=%an <%ae>%n%(trailers:key=Co-authored-by,valueonly,unfold)"
+    listed = repository.git.run("rev-list", "--topo-order", people, f"{tip}..{commit}").output
+    names = dict.fromkeys(one_line(line) for line in listed.split("\n") if line.endswith(">"))
+    return "".join(f"Co-authored-by: {name}\n" for name in list(names)[1:_CO_AUTHORS_MAX])
 
 
 def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:

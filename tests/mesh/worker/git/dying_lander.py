@@ -15,11 +15,12 @@ from typing import Any
 
 from cli.main import main
 from mesh.worker.connection import Connection
+from mesh.worker.git import lander
 from mesh.worker.git.process import Git
 
 STEPS = {
     *("fetch", "add", "merge", "push", "bundle", "update-ref", "remove"),
-    *("landing_claim", "attach", "lander_advance", "landing_accept"),
+    *("landing_claim", "attach", "landing_receipt", "lander_advance", "landing_accept"),
 }
 
 
@@ -38,6 +39,8 @@ def dying(function: Callable[..., Any], left: list[int]) -> Callable[..., Any]:
 
 if __name__ == "__main__":
     left = [int(sys.argv.pop(1))]
+    # Upkeep during a turn would make the number of a step depend on timing.
+    lander.POLL_S = 3_600
     Git.run = dying(Git.run, left)
     Connection._call_once = dying(Connection._call_once, left)
     sys.exit(main())

@@ -246,7 +246,7 @@ def test_a_squash_is_one_commit_with_the_template_and_lands_once(worker, origin,
     )
     member = worker(branch="main", squash=True, check="true")
     task = member.client.new("Add it")
-    report = member.do(task, "touch a; git add .; git commit -qm one; touch b")
+    report = member.do(task, "touch a; git add .; git commit -qm 1 --author 'A <a@x>'; touch b")
     call = member.client.call
 
     def dying(operation, arguments):
@@ -261,6 +261,7 @@ def test_a_squash_is_one_commit_with_the_template_and_lands_once(worker, origin,
     assert sh(origin, "git log -1 --format=%b main").split("\n") == [
         f"Ref {member.client.show(task)['short']}",
         "",
+        "Co-authored-by: A <a@x>",
         f"Mesh-Task: {task}",
         f"Mesh-Commit: {report.done_arguments['commit']}",
     ]
