@@ -36,6 +36,8 @@ def type_name(operation: Operation) -> str:
 
 def _annotation(argument: Argument) -> str:
     base = _TYPES[argument.type]
+    if argument.is_any_of:
+        base = f"{base} | tuple[{base}, ...]"
     if argument.choices:
         base = base.replace("str", f"Literal{list(argument.choices)}")
     return base if argument.required or argument.default is not None else f"{base} | None"

@@ -55,8 +55,8 @@ def arguments_of(operation: Operation, parsed: Mapping[str, Any]) -> dict[str, A
         if argument.type == "pairs":
             value = [_pair(argument, text) for text in value or ()]
             value += [] if file is None else [[argument.file, file]]
-        elif argument.is_multiple and value is not None:
-            # Send a single value as such, so that the result is not a list.
+        elif (argument.is_multiple or argument.is_any_of) and value is not None:
+            # Send a single value as such: the result is then no list, and older nodes accept it.
             value = value[0] if len(value) == 1 else list(value)
         elif argument.type == "texts":
             value = list(value or ())

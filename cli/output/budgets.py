@@ -31,6 +31,10 @@ def usage_record(data: dict[str, Any]) -> str:
     return f"{done('recorded', data)}  attempt {data['attempt']}: {_amounts(data['usage'])}"
 
 
+def usage_correct(data: dict[str, Any]) -> str:
+    return f"{done('corrected', data)}  {_amounts(data['usage'])}"
+
+
 def budget_line(budget: Mapping[str, Any]) -> str:
     """Format a budget's use, such as `85 % used: $8.50 of $10.00 in the last 1d (warning)`."""
     used, limits = budget["used"], budget["limits"]

@@ -68,13 +68,21 @@ def show(item: dict[str, Any]) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
-    lines += _task_state(item) + history_lines(item)
+    lines += _task_state(item) + history_lines(item) + _file_lines(item)
     for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _readable(name, value))
     for name, level in item.get("levels", {}).items():
         lines.append(f"  {one_line(name)} is {describe_level(level)}")
     return "\n".join(lines)
+
+
+def _file_lines(item: dict[str, Any]) -> list[str]:
+    lines = []
+    for file in item.get("files", ()):
+        how = f"mesh file get {file['short']}" if file["state"] == "available" else file["state"]
+        lines.append(f"  file      {one_line(file['name'])}, {file['size']:,} bytes ({how})")
+    return lines
 
 
 def describe_level(level: dict[str, Any]) -> str:

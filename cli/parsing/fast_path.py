@@ -127,7 +127,7 @@ def _store_option(argument: Argument, source: str | Iterator[str], parsed: dict[
     text = source if isinstance(source, str) else next(source, "-")
     if text.startswith("-"):
         raise _NeedsClick
-    if argument.type in {"texts", "pairs"}:
+    if argument.is_repeatable:
         parsed.setdefault(argument.name, []).append(_converted(argument, text))
     else:
         parsed[argument.name] = _converted(argument, text)

@@ -94,7 +94,7 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
             # None rather than False, with which click takes a value starting with a dash for an
             # option.
             is_flag=argument.type == "flag" or None,
-            multiple=argument.type in {"texts", "pairs"},
+            multiple=argument.is_repeatable,
             metavar=argument.value or None,
             help=help_of(argument),
         )

@@ -14,6 +14,8 @@ from typing import Final, NamedTuple
 DETECTED_PREFIX: Final = "@"
 #: The variables from which `mesh mcp` takes its session and home. Codex passes only named ones.
 MCP_VARIABLES: Final = ("MESH_SESSION", "MESH_HOME")
+#: So that a job's session, which holds the name, stays within 64 bytes.
+WORKER_NAME_BYTES_MAX: Final = 22
 _ID_CHARACTERS_SHOWN: Final = 8
 _UUID_CHARACTERS: Final = 36
 
@@ -68,6 +70,16 @@ def has_program_id(session: str) -> bool:
     return is_detected(session) and "=" in session
 
 
+def worker_name(session: str) -> str:
+    """Return the name given to the worker whose job this session is; empty if there is none."""
+    program = session.partition(":")[0]
+    return program.partition(".")[2] if program.startswith(f"{DETECTED_PREFIX}worker-") else ""
+
+
+def is_worker_name(name: str) -> bool:
+    return len(name.encode(errors="replace")) <= WORKER_NAME_BYTES_MAX and _sanitize(name) == name
+
+
 def label(session: str) -> str:
     """
     Shorten an agent's name for display: `claude 4711`, `claude-code 1f0c9a2e` or `ana`.
@@ -82,7 +94,9 @@ def label(session: str) -> str:
         is_timed = len(session_id) == _UUID_CHARACTERS and session_id[13:15] == "-7"
         start = len(session_id) - _ID_CHARACTERS_SHOWN if is_timed else 0
         return f"{program} {session_id[start : start + _ID_CHARACTERS_SHOWN]}"
-    return " ".join(session.removeprefix(DETECTED_PREFIX).split(":")[:2])
+    text = " ".join(session.removeprefix(DETECTED_PREFIX).split(":")[:2])
+    name = worker_name(session)
+    return f"{name} {text.replace(f'.{name}', '', 1)}" if name else text
 
 
 def _sanitize(program: str) -> str:

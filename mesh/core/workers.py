@@ -16,11 +16,12 @@ UNKNOWN_OUTCOME: Final = (
     "This exclusive task was interrupted and may be partly or wholly done. "
     "Check its effects, then answer to run it again, or cancel it."
 )
-_JOB_SESSION: Final = re.compile(r"@worker-\d+:")
+_JOB_SESSION: Final = re.compile(r"@worker-\d+[:.]")
 
 
-def job_session(number: int, worker: Process) -> str:
-    return of_process(f"worker-{number}", worker)
+def job_session(number: int, worker: Process, name: str = "") -> str:
+    """Return the session of a worker's job. Each needs its own, even if the worker has a *name*."""
+    return of_process(f"worker-{number}.{name}" if name else f"worker-{number}", worker)
 
 
 def is_job_session(session: str) -> bool:

@@ -642,19 +642,20 @@ class LinkArgs(TypedDict):
 
 class ListArgs(TypedDict):
     under: str | None
-    kind: str | None
-    status: str | None
+    kind: str | tuple[str, ...] | None
+    status: str | tuple[str, ...] | None
     text: str | None
     mine: bool
+    unassigned: bool
     archived: bool
     astray: bool
     where: str | None
-    priority: str | None
-    assignee: str | None
-    label: str | None
-    type: str | None
-    description: str | None
-    stage: str | None
+    priority: str | tuple[str, ...] | None
+    assignee: str | tuple[str, ...] | None
+    label: str | tuple[str, ...] | None
+    type: str | tuple[str, ...] | None
+    description: str | tuple[str, ...] | None
+    stage: str | tuple[str, ...] | None
     due: str | None
     brief: bool
     sort: str | None
@@ -780,6 +781,18 @@ class ReadyArgs(TypedDict):
     explain: bool
     brief: bool
     under: str | None
+    kind: str | tuple[str, ...] | None
+    status: str | tuple[str, ...] | None
+    mine: bool
+    unassigned: bool
+    where: str | None
+    priority: str | tuple[str, ...] | None
+    assignee: str | tuple[str, ...] | None
+    label: str | tuple[str, ...] | None
+    type: str | tuple[str, ...] | None
+    description: str | tuple[str, ...] | None
+    stage: str | tuple[str, ...] | None
+    due: str | None
     skills: str | None
     checks: bool
     respect_assignees: bool
@@ -900,18 +913,19 @@ class RolesArgs(TypedDict):
 class SearchArgs(TypedDict):
     text: str
     under: str | None
-    kind: str | None
-    status: str | None
+    kind: str | tuple[str, ...] | None
+    status: str | tuple[str, ...] | None
     mine: bool
+    unassigned: bool
     archived: bool
     astray: bool
     where: str | None
-    priority: str | None
-    assignee: str | None
-    label: str | None
-    type: str | None
-    description: str | None
-    stage: str | None
+    priority: str | tuple[str, ...] | None
+    assignee: str | tuple[str, ...] | None
+    label: str | tuple[str, ...] | None
+    type: str | tuple[str, ...] | None
+    description: str | tuple[str, ...] | None
+    stage: str | tuple[str, ...] | None
     due: str | None
     brief: bool
     sort: str | None
@@ -1079,6 +1093,15 @@ class UpgradeArgs(TypedDict):
     check: bool
 
 
+class UsageCorrectArgs(TypedDict):
+    node: str
+    input_tokens: int | None
+    cached_tokens: int | None
+    output_tokens: int | None
+    cost: float | None
+    run: int | None
+
+
 class UsageRecordArgs(TypedDict):
     node: str
     input_tokens: int | None
@@ -1176,6 +1199,18 @@ class WorkerClaimArgs(TypedDict):
     explain: bool
     brief: bool
     under: str | None
+    kind: str | tuple[str, ...] | None
+    status: str | tuple[str, ...] | None
+    mine: bool
+    unassigned: bool
+    where: str | None
+    priority: str | tuple[str, ...] | None
+    assignee: str | tuple[str, ...] | None
+    label: str | tuple[str, ...] | None
+    type: str | tuple[str, ...] | None
+    description: str | tuple[str, ...] | None
+    stage: str | tuple[str, ...] | None
+    due: str | None
     skills: str | None
     checks: bool
     respect_assignees: bool

@@ -50,7 +50,7 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
                     f"the argument {argument.name} is missing", hint="add it and try again"
                 )
             checked[argument.name] = argument.default
-        elif argument.is_multiple and isinstance(value, list):
+        elif (argument.is_multiple or argument.is_any_of) and isinstance(value, list):
             checked[argument.name] = _texts(argument, value)
         else:
             checked[argument.name] = _CHECKS[argument.type](argument, value)
@@ -60,6 +60,11 @@ def check(arguments: Sequence[Argument], args: object) -> dict[str, Any]:
 def defaults(arguments: Sequence[Argument]) -> Any:
     """Return the default values of an operation's arguments, for a handler that calls another."""
     return {argument.name: argument.default for argument in arguments}
+
+
+def any_of(value: str | tuple[str, ...] | None) -> tuple[str, ...]:
+    """Return the values of a filter that `is_any_of`; none if it was not given."""
+    return (value,) if isinstance(value, str) else value or ()
 
 
 def _invalid(argument: Argument, value: object, expected: str) -> UsageError:

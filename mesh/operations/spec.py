@@ -36,6 +36,8 @@ class Argument(NamedTuple):
         place: The metavar of a positional argument, such as `TASK`; empty for an option.
         is_multiple: Whether several values are accepted. The operation then runs once for each and
             returns the list of results.
+        is_any_of: Whether this filter may be repeated, to match any of its values. The handler gets
+            a string or a tuple of them.
         joins_words: Whether this positional argument joins all remaining words, so that it needs no
             quotes.
         option: The option's spellings, if not just `--name`: `-p/--priority`.
@@ -61,6 +63,12 @@ class Argument(NamedTuple):
     value: str = ""
     file: str = ""
     is_cli_argument: bool = True
+    is_any_of: bool = False
+
+    @property
+    def is_repeatable(self) -> bool:
+        """Whether this option may be given more than once."""
+        return self.is_any_of or self.type in {"texts", "pairs"}
 
     @property
     def takes_all(self) -> bool:

@@ -9,6 +9,7 @@ languages can write.
 from __future__ import annotations
 
 import ast
+import re
 import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,6 +25,12 @@ from mesh.worker.shell import Shell, ShellResult, mask
 _LINES: Final = 20
 #: Markers that show that the line above a function is a comment, in C-like and other languages.
 _COMMENTS: Final = ("*/", "//", "///", "#", "--")
+#: The paths of tests, by the conventions of the common languages.
+_TEST: Final = re.compile(
+    r"(^|/)(tests?|specs?|__tests__|testing)/"
+    r"|(^|/)(test_[^/]*|conftest\.py|tests?\.\w+)$"
+    r"|([._](test|spec)|[a-z0-9]Tests?)\.\w+$"
+)
 
 
 @frozen
@@ -187,7 +194,8 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
     for file, members in by_file.items():
         hits = covered.get(file)
         if hits is None:
-            yield f"{file} is not in {report.name}: no test loads it"
+            if _should_be_measured(file, covered):
+                yield f"{file} is not in {report.name}: no test loads it"
             continue
         for function in members:
             inside = [
@@ -200,6 +208,19 @@ def _uncovered(top: Path, report: Path, percent: int, functions: list[Function])
             yield f"{file}: {share:.0f} % of the lines are covered; the minimum is {percent} %"
 
 
+def _should_be_measured(file: str, reported: Iterable[str]) -> bool:
+    """
+    Return whether a coverage report lacks *file* by fault, and not by its configuration.
+
+    Reports usually leave out the tests, and all top-level folders but the product's. One that
+    measures no product code at all excuses nothing but tests.
+    """
+    folders = {Path(name).parts[:-1][:1] for name in reported if not _TEST.search(name)}
+    folders = {folder for folder in folders if folder[:1] not in {("/",), ("..",)}}
+    folder = Path(file).parts[:-1][:1]
+    return not _TEST.search(file) and (not folders or () in folders or folder in folders)
+
+
 def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:
     """Parse an lcov report into execution counts by file and line."""
     found: defaultdict[str, dict[int, int]] = defaultdict(dict)
@@ -207,7 +228,8 @@ def read_lcov(text: str, top: Path) -> dict[str, dict[int, int]]:
     for line in text.splitlines():
         tag, _, value = line.partition(":")
         if tag == "SF":
-            path = Path(value)
+            path, top = Path(value), top.resolve()
+            path = path.resolve() if path.is_absolute() else path
             is_inside = path.is_absolute() and path.is_relative_to(top)
             file = (path.relative_to(top) if is_inside else path).as_posix()
             found[file]

@@ -449,6 +449,8 @@ class Backlog:
                 now_ms=now_ms,
             ):
                 return obstacle
+            if row.is_shelved:
+                return Obstacle(WaitReason.ANCESTOR, "has a deferred ancestor:", (ancestor,))
             needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
             # For a child that nothing depends on, the result is the same as for its parent.
             start = (ignore_dependants and self.parent(node)) or node

@@ -65,6 +65,8 @@ SETTLED: Final = frozenset(
         "disabled",
     ]
 )
+#: The statuses of other trackers that put off a task together with its subtasks.
+_DEFERRED: Final = frozenset({"deferred", "on hold", "on_hold", "paused", "zurückgestellt"})
 #: Shared empty sets, since nearly all rows have them.
 _NO_NODES: Final[frozenset[WorknodeId]] = frozenset()
 _NO_TEXTS: Final[frozenset[str]] = frozenset()
@@ -114,6 +116,8 @@ class Row:
     creation: int
     not_before_ms: int
     is_paused: bool
+    #: It was imported as deferred with no date, and has not been reopened.
+    is_shelved: bool
     #: Whether offers in its subtree skip tasks that are assigned to others; None: as above it.
     respects_assignees: bool | None
     #: The timestamps of its gate definitions, so that a change to them changes the row.
@@ -187,6 +191,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
         is_paused=is_paused,
+        is_shelved=state == "blocked" and _is_deferred_at_source(cells),
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
@@ -215,6 +220,10 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
     if status == "in_progress" and task_state.holder is None and task_state.last[0] == delivery.hlc:
         return "pending", None
     return status, None
+
+
+def _is_deferred_at_source(cells: dict[CellKey, Cell]) -> bool:
+    return str(_register(cells, "source_status")).strip().casefold() in _DEFERRED
 
 
 def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:

@@ -151,7 +151,7 @@ def _schema(argument: Argument) -> dict[str, Any]:
     if argument.choices:
         choices = {"type": "string", "enum": list(argument.choices)}
         schema = {**schema, "items": choices} if argument.type == "texts" else choices
-    if argument.is_multiple:
+    if argument.is_multiple or argument.is_any_of:
         schema = {"anyOf": [schema, _TEXTS]}
     bounds = {"minimum": argument.least, "maximum": argument.most}
     schema |= {name: bound for name, bound in bounds.items() if bound is not None}

@@ -52,6 +52,7 @@ def names_of(context: Context, caller: Caller) -> frozenset[str]:
     replica = context.node.replica
     agent = agent_name(replica, agent_of(replica, caller.author, caller.session))
     names = {context.node.name, sessions.label(context.session), agent}
+    names.add(sessions.worker_name(context.session))
     with suppress(OSError, KeyError):  # The process's user id may have no name.
         names.add(getpass.getuser())
     return frozenset(searchable(name) for name in names if name)

@@ -11,6 +11,7 @@ from collections import Counter, defaultdict
 from typing import Final
 
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, worknode_id
+from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
 from mesh.core.writes import Create, Increment, SetRegister, Write
@@ -29,6 +30,7 @@ _PROCESS: Final = "process"
 _REGION: Final = "region"
 #: The prefix of the counters of tasks that an agent has completed for other regions.
 _CROSS_REGION_PREFIX: Final = "helped "
+_CREDIT_PREFIX: Final = "_credited "
 
 
 def folder(replica: Readable) -> WorknodeId:
@@ -88,14 +90,26 @@ def _is_alive(process: str) -> bool:
     return parsed is not None and is_running(parsed)
 
 
-def cross_region_write(replica: Readable, session: str, region: str) -> Write:
+def cross_region_writes(
+    replica: Readable, session: str, *, region: str, helper: str, is_own: bool
+) -> list[Write]:
     """
-    Return the write that counts, on an agent's record, a task it completed for another site.
+    Return the write that counts a task of *region* as the help of the region *helper*, if it is.
 
-    *region* is the location label of the site where the task was meant to run.
+    Only an agent can write its record, so the reviewer or lander that completes a delivery counts
+    it on its own, in the helper's name. *is_own* means that the session is in the helper's region.
     """
+    if not helper or region in {"", helper}:
+        return []
     agent = agent_of(replica, replica.author, session_id(session))
-    return Increment(agent, NS_SELF, _CROSS_REGION_PREFIX + region, 1)
+    name = _CROSS_REGION_PREFIX + region if is_own else f"{_CREDIT_PREFIX}{helper}\t{region}"
+    return [Increment(agent, NS_SELF, name, 1)] if len(name.encode()) <= NAME_BYTES_MAX else []
+
+
+def region_of(replica: Readable, agent: WorknodeId) -> str:
+    """Return the region in which an agent last worked; empty if it has none."""
+    region = read_fields(replica, agent).register(NS_SELF, _REGION)
+    return region if isinstance(region, str) else ""
 
 
 def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
@@ -111,6 +125,9 @@ def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
         for ns, name, _ in reader.cell_keys():
             if ns == NS_SELF and name.startswith(_CROSS_REGION_PREFIX) and isinstance(region, str):
                 counts[region][name.removeprefix(_CROSS_REGION_PREFIX)] += reader.total(ns, name)
+            elif ns == NS_SELF and name.startswith(_CREDIT_PREFIX):
+                helper, _, helped = name.removeprefix(_CREDIT_PREFIX).partition("\t")
+                counts[helper][helped] += reader.total(ns, name)
     return dict(counts)
 
 

@@ -3,7 +3,7 @@ Usage: the tokens, money and time that attempts have consumed.
 
 Each report is appended to a hidden log on the task. A report holds the attempt's totals so far, and
 readers take the maximum of each count, so a report can be repeated but never lowers the usage. Only
-the node that made a claim can report on it.
+the node that made a claim can report on it. A member with PLAN can correct the counts either way.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_WORK, OP_CLAIM, OP_RESULT
+from capability.ops import NS_PLAN, NS_WORK, OP_CLAIM, OP_RESULT
 from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append
@@ -27,6 +27,8 @@ from mesh.worknode.text import from_json, to_json
 MICROS_PER_USD: Final = 1_000_000
 _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros", "run_ms")
 _LABELS: Final = ("agent", "agent_session", "model")
+#: The log of corrections, in the PLAN namespace.
+_CORRECTIONS: Final = "_usage_corrections"
 _FLAGS: Final = ("no_verdict", "is_partial")
 
 
@@ -248,7 +250,25 @@ def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int
             reported = merged.setdefault((author, attempt), Reported())
             if reported.merge(report):
                 reported.at_ms = milliseconds(hlc)
+    for _, _, value in log(replica, task_id, NS_PLAN, _CORRECTIONS):
+        match to_json(value):
+            case {"node": str(node), "attempt": int(attempt), **counts}:
+                claims = replica.store.task_state(task_id).claims
+                for key in (key for key in claims if (key[0].hex(), key[1]) == (node, attempt)):
+                    reported = merged.setdefault(key, Reported())
+                    reported.at_ms = reported.at_ms or milliseconds(claims[key].hlc)
+                    for name in _COUNTS:
+                        if type(count := counts.get(name)) is int and count >= 0:
+                            setattr(reported, name, count)
     return merged
+
+
+def correction_write(
+    task_id: WorknodeId, node: NodeKey, attempt: int, counts: Mapping[str, int]
+) -> Append:
+    """Return the write that replaces these *counts* of an attempt, whatever its agent reports."""
+    value = {**counts, "node": node.hex(), "attempt": attempt}
+    return Append(task_id, NS_PLAN, _CORRECTIONS, from_json(value))
 
 
 def report_write(task_id: WorknodeId, attempt: int, report: Mapping[str, object]) -> Append:

@@ -135,12 +135,16 @@ class Spent(NamedTuple):
 
 def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
     """Return the token usage and cost of each attempt at a task that is charged to budgets."""
-    counted = ((run.at_ms, run.used) for run in runs if run.is_counted)
     return [
         Spent(
-            at_ms, number, min(used.tokens or 0, INT_MAX), used.cost_micros or 0, used.is_unpriced
+            run.at_ms,
+            number,
+            min(run.used.tokens or 0, INT_MAX),
+            run.used.cost_micros or 0,
+            # An agent that was killed, or that reports nothing, has cost something too.
+            run.used.is_unpriced or (bool(run.program) and run.used.cost_micros is None),
         )
-        for number, (at_ms, used) in enumerate(counted)
+        for number, run in enumerate(run for run in runs if run.is_counted)
     ]
 
 

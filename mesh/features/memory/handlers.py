@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import sys
 from functools import partial
 from importlib import import_module
@@ -19,6 +20,7 @@ from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
+from mesh.features.index.subtrees import Where, descendants
 from mesh.features.memory.index import KINDS, memory_index
 from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, RecallArgs, RememberArgs
 from mesh.operations.context import Context
@@ -26,12 +28,16 @@ from mesh.operations.local_time import LocalZone
 from mesh.worknode.compose import Composed, create_writes, update_writes
 from mesh.worknode.error_fingerprint import SAME, fingerprint_of, headline, is_specific
 from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.names import short_id
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
+from mesh.worknode.store import Store
 from mesh.worknode.text import Json, id_text
-from mesh.worknode.view import Authorship, WorknodeSummary
+from mesh.worknode.view import Authorship, WorknodeSummary, kind_of
 
 #: The creation key of the memory folder under the root.
 FOLDER: Final = "memory"
@@ -206,7 +212,40 @@ async def decide(context: Context, args: DecideArgs) -> RememberedView:
     if old is not None:
         superseded = SetRegister(old, NS_WORK, "status", "superseded")
         await context.submit([superseded])
+    await _warn_of_earlier_decisions(context, node, args["question"])
     return remembered_view(context, node)
+
+
+async def _warn_of_earlier_decisions(context: Context, new: WorknodeId, question: str) -> None:
+    """Warn of each accepted decision on the same question that applies where *new* does."""
+
+    def words(text: object) -> list[str]:
+        return re.findall(r"\w[\w+#]*", searchable(str(text or "")))
+
+    node, asked = context.node, words(question)
+    accepted = Where("kind = 'decision' AND choice = 'accepted'")
+    for _, old in await descendants(node, node.replica.store.root, accepted):
+        store, fields = node.replica.store, read_fields(node.replica, old)
+        if (
+            old != new
+            and words(fields.register(NS_PLAIN, "question")) == asked
+            and fields.register(NS_WORK, "status") == "accepted"
+            and _share_scope(store, old, new)
+            and context.can_see(old)
+        ):
+            short, choice = short_id(node.replica, old), fields.register(NS_PLAIN, "choice")
+            context.warn(
+                f"decision {short} has already answered this with {choice!r:.80}, and both now "
+                f"stand; to retire it: mesh update {short} --status superseded (next time: mesh "
+                f"decide --supersedes {short})"
+            )
+
+
+def _share_scope(store: Store, first: WorknodeId, second: WorknodeId) -> bool:
+    """Return whether two records apply to a common task; those of two projects do not."""
+    one, other = lineage(store, first)[1:], lineage(store, second)[1:]
+    in_folder = "folder" in {kind_of(store, one[0]), kind_of(store, other[0])}
+    return in_folder or one[0] in other or other[0] in one
 
 
 async def remember(context: Context, args: RememberArgs) -> RememberedView:

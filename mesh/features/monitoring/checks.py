@@ -14,7 +14,7 @@ from mesh.core.errors import MeshError, Precondition
 from mesh.features.backup.schedule import OVERDUE_S, newest_age_s
 from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.monitoring.problem import Problem
-from mesh.features.policy.budgets import warning_of
+from mesh.features.policy.budgets import unknown_cost_warning, warning_of
 from mesh.features.policy.spending import tracked_spending
 from mesh.features.processes.service import supervisor_of
 from mesh.node.node import Node
@@ -139,6 +139,12 @@ async def _budgets(node: Node, _: str) -> list[Problem]:
         Problem(f"{spending.subtree.hex()} {spending.is_exhausted}", warning, "mesh budget show")
         for spending in tracked_spending(node)
         if (warning := warning_of(node.replica, spending))
+    ] + [
+        Problem(f"{spending.subtree.hex()} unpriced", warning, "mesh budget show")
+        for spending in tracked_spending(node)
+        # A limit on tokens or runs still ends the spending.
+        if spending.budget.runs is spending.budget.tokens is None
+        and (warning := unknown_cost_warning(node.replica, spending))
     ]
 
 

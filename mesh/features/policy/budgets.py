@@ -14,6 +14,7 @@ from mesh.features.agents.usage import (
     MICROS_PER_USD,
     Reported,
     Usage,
+    correction_write,
     report_write,
     reports_of,
     runs_of,
@@ -28,11 +29,17 @@ from mesh.features.policy.spending import (
     spending_on,
 )
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.operations.args import BudgetRemoveArgs, BudgetSetArgs, BudgetShowArgs, UsageRecordArgs
+from mesh.operations.args import (
+    BudgetRemoveArgs,
+    BudgetSetArgs,
+    BudgetShowArgs,
+    UsageCorrectArgs,
+    UsageRecordArgs,
+)
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.names import is_archived, short_id, title_of
+from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json, parse_duration
 
@@ -74,6 +81,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     budget = Budget(_period_s(args["per"]), args["runs"], args["tokens"], _micros(args["cost"]))
     await context.submit([SetRegister(subtree, *BUDGET, from_json(asdict(budget)))])
+    _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
 
 
@@ -116,7 +124,11 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
         return budgets_on(context, resolve(context.node.replica, args["node"]))
     store, slices = context.node.replica.store, TimeSlices(context.node)
     budgets = []
-    for subtree in sorted(set(store.unfinished())):
+    # A finished task's budget still holds back its open subtasks.
+    candidates = set(store.unfinished())
+    for parent in {store.parent(item) for item in candidates} - candidates:
+        candidates.update(() if parent is None else (parent, *ancestors_of(store, parent)))
+    for subtree in sorted(candidates):
         if budget_of(store, subtree) is not None and not is_archived(store, subtree):
             budgets += budgets_on(context, subtree)[:1]
         await slices.next()
@@ -166,6 +178,49 @@ def warning_of(replica: Replica, spending: Spending) -> str | None:
     return f"{_percent(spending)} % of the budget of {name} is used{effect}"
 
 
+def unknown_cost_warning(replica: Replica, spending: Spending) -> str | None:
+    """Return a warning if a budget limits money but misses the cost of some runs."""
+    if spending.budget.cost_micros is None or not spending.used.unpriced_runs:
+        return None
+    return (
+        f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
+        "report no cost; limit --tokens or --runs too"
+    )
+
+
+def _warn_of_unknown_cost(context: Context, item: WorknodeId) -> None:
+    for spending in _visible_spending(context, item):
+        if warning := unknown_cost_warning(context.node.replica, spending):
+            context.warn(warning)
+
+
+async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsage:
+    """Replace the cost or token counts of any node's run, also with lower ones."""
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    runs, short = runs_of(replica, task_id), short_id(replica, task_id)
+    given = {
+        "input_tokens": args["input_tokens"],
+        "cached_tokens": args["cached_tokens"],
+        "output_tokens": args["output_tokens"],
+        "cost_micros": _micros(args["cost"]),
+    }
+    if not (counts := {name: count for name, count in given.items() if count is not None}):
+        raise UsageError("there is nothing to correct", hint="add --cost or a count of tokens")
+    number = 1 if args["run"] is None and len(runs) == 1 else args["run"] or 0
+    if not 1 <= number <= len(runs):
+        raise Precondition(
+            f"task {short} has had {len(runs)} runs",
+            hint=f"name one with --run; `mesh show {short}` lists them",
+        )
+    claim = runs[number - 1].claim
+    write = correction_write(task_id, replica.author_of(claim.at), claim.attempt, counts)
+    await context.submit([write])
+    replica = context.node.replica
+    usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
+    return {**reference(replica, task_id), "attempt": claim.attempt, "usage": usage}
+
+
 async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
     """
     Record the LLM tokens, cost and time of one run (attempt) of a task on this node.
@@ -198,11 +253,7 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
                 f"the budget of {short_id(replica, spending.subtree)} misses part of this run's "
                 "usage, which its agent does not report; limit --runs too"
             )
-        if spending.budget.cost_micros is not None and spending.used.unpriced_runs:
-            context.warn(
-                f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
-                "report no cost; limit --tokens or --runs too"
-            )
+    _warn_of_unknown_cost(context, task_id)
     claim = replica.store.task_state(task_id).claims[key]
     usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
     return {**reference(replica, task_id), "attempt": attempt, "usage": usage}

@@ -54,7 +54,7 @@ class Budget:
 
 
 class Amounts(NamedTuple):
-    """Totals of agent runs, LLM tokens and cost; `unpriced_runs` used tokens at an unknown cost."""
+    """Totals of agent runs, LLM tokens and cost; the cost of `unpriced_runs` is unknown."""
 
     runs: int = 0
     tokens: int = 0

@@ -2,20 +2,22 @@
 The guard on task transitions: every write that changes a task's state passes these checks.
 
 It looks at what a batch of writes does, not at the operation that made it, so `update`, `move`,
-REST, MCP, imports and the bridge obey the same rules as `done`. A task without gates, plan, landing
-target or exclusivity is not restricted.
+REST, MCP, imports and the bridge obey the same rules as `done`. A task without gates, plan, budget,
+landing target or exclusivity is not restricted.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import chain
 from typing import Final
 
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
 from capability.permissions import APPROVE, PLAN
 from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.workers import UNKNOWN_OUTCOME
 from mesh.core.writes import (
     AddToSet,
     Create,
@@ -28,9 +30,11 @@ from mesh.core.writes import (
 )
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
+from mesh.features.agents.questions import questions_of
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
+from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
 from mesh.worknode.delivery import (
     ATTESTED,
@@ -74,6 +78,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     for target, batch in by_target.items():
         if kind_of(store, target) in CLAIMABLE:
             _check_task(context, target, batch, ended)
+            _check_rerun(context, target, batch)
+        _check_budgets(context, target, batch)
         if lifted := _lifted_rules(context, target, batch):
             records.append(_exemption(context, target, lifted))
     return records
@@ -230,6 +236,59 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
                 "task"
             ),
         )
+
+
+def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
+    """Require a person or APPROVE to free an exclusive task that may already have had effects."""
+    replica = context.node.replica
+    record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
+    if not record.is_exclusive or not state.claims or context.is_person:
+        return
+    is_freed = any(
+        isinstance(write, SetRegister)
+        and (write.ns, write.name) == STATUS
+        and write.value not in {"blocked", "cancelled"}
+        for write in batch
+    )
+    if state.holder is not None:
+        is_freed = is_freed or any(isinstance(write, ReleaseTask) for write in batch)
+        is_unknown = not Caller.of(context).has_made(replica, state.holder)
+    else:
+        asked = [one["text"] for one in questions_of(context, task_id) if not one["answer"]]
+        # A claim whose token has ended is blocked without a question.
+        is_unknown = state.status == "blocked" and (not asked or UNKNOWN_OUTCOME in asked)
+    if is_freed and is_unknown and not permission_filter(context, APPROVE)(task_id):
+        raise Denied(
+            f"the exclusive task {short_id(replica, task_id)} may be partly or wholly done, so "
+            "only a person or a member with the permission APPROVE can let it run again",
+            hint="ask one to check its effects; `mesh questions` lists it",
+        )
+
+
+def _check_budgets(context: Context, target: WorknodeId, batch: Sequence[Write]) -> None:
+    """
+    Require a person with PLAN to move tasks out of a budget's subtree.
+
+    Open tasks would escape the budget, and the spending of finished ones would be free again.
+    """
+    replica = context.node.replica
+    store = replica.store
+    moves = [write for write in batch if isinstance(write, Move) and write.parent != TRASH]
+    if not moves:
+        return
+    left = set(lineage(store, target)[1:]) - set(lineage(store, moves[-1].parent))
+    budgeted = [item for item in sorted(left) if budget_of(store, item) is not None]
+    moved = chain([target], context.node.tasks.subtree(target))
+    if not budgeted or not any(kind_of(store, item) in CLAIMABLE for item in moved):
+        return
+    short = short_id(replica, target)
+    names = ", ".join(short_id(replica, item) for item in budgeted)
+    if is_agent(context) or not all(map(permission_filter(context, PLAN), budgeted)):
+        raise Denied(
+            f"this move would take {short} and its spending out of the budget of {names}",
+            hint="ask a person with the permission PLAN to make it",
+        )
+    context.warn(f"{short} and what it has spent no longer count against the budget of {names}")
 
 
 def _lifted_rules(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:

@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mappin
 from contextlib import aclosing
 from functools import cache, partial
 from itertools import chain, dropwhile, islice
-from typing import Final, NewType, TypedDict, TypeVar
+from typing import Any, Final, NewType, TypedDict, TypeVar
 
 import trio
 from attrs import evolve
@@ -18,10 +18,12 @@ from mesh.features.agents.assignment import name_of, ownership_filter
 from mesh.features.index.items import State, tag
 from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants
 from mesh.features.query.search import search
+from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
+from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.specs.worknodes import WORKNODES_MAX
+from mesh.operations.specs.worknodes import FILTERS, WORKNODES_MAX
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable
@@ -43,6 +45,7 @@ _CHECKPOINT_LINES: Final = 500
 _SORT_SLACK_ROWS: Final = 1_000
 
 _View = TypeVar("_View")
+AnyOf = str | tuple[str, ...] | None
 
 
 class WorknodeLine(WorknodeSummary):
@@ -58,8 +61,6 @@ ChosenFields = NewType("ChosenFields", dict[str, Json])
 Listed = WorknodeView | WorknodeLine | ChosenFields
 
 
-#: The filter for every stage but done and cancelled.
-_OPEN: Final = "open"
 #: Kinds that the mesh creates beside the work, which a brief list omits unless asked for.
 _AUXILIARY: Final = frozenset({"agent", "alert", "artefact", "folder", "message", "result"})
 #: Rows of a `--brief` listing, which must leave room in an agent's context.
@@ -103,30 +104,29 @@ class Query:
 
     limit: int
     under: str | None = None
-    kind: str | None = None
-    status: str | None = None
+    kind: AnyOf = None
+    status: AnyOf = None
     text: str | None = None
     where: str | None = None
-    priority: str | None = None
-    assignee: str | None = None
-    label: str | None = None
-    type: str | None = None
-    description: str | None = None
-    stage: str | None = None
+    priority: AnyOf = None
+    assignee: AnyOf = None
+    label: AnyOf = None
+    type: AnyOf = None
+    description: AnyOf = None
+    stage: AnyOf = None
     due: str | None = None
     brief: bool = False
     sort: str | None = None
     fields: str | None = None
     past: str | None = None
     mine: bool = False
+    unassigned: bool = False
     archived: bool = False
     astray: bool = False
 
 
 async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] | Brief:
-    query = Query(**args)
-    if query.assignee in {"me", "@me"}:
-        query = evolve(query, assignee=name_of(context))
+    query = _with_own_name(context, Query(**args))
     if not query.brief:
         return await run_query(context, query)
     query = evolve(query, limit=WORKNODES_MAX, fields=None)
@@ -134,6 +134,29 @@ async def list_(context: Context, args: ListArgs | SearchArgs) -> list[Listed] |
     if query.kind is None and query.text is None:
         rows = [row for row in rows if row["kind"] not in _AUXILIARY]
     return brief(context, [id_bytes(row["id"]) for row in rows], args["limit"])
+
+
+def _with_own_name(context: Context, query: Query) -> Query:
+    names = (name_of(context) if who in {"me", "@me"} else who for who in any_of(query.assignee))
+    return evolve(query, assignee=tuple(names))
+
+
+def filter_of(context: Context, args: Mapping[str, Any]) -> ItemFilter | None:
+    """Return a test for the `FILTERS` in another operation's arguments; None if there are none."""
+    given = {name: args[name] for name in (argument.name for argument in FILTERS) if args.get(name)}
+    if not given:
+        return None
+    query, parsing = _with_own_name(context, Query(limit=0, **given)), parse_context(context)
+    item_filter, conditions = _filter(context, query, parsing), _conditions(query, parsing)
+    _reject_unknown_names(parsing.registry, query)
+
+    def matches(item: WorknodeId) -> bool:
+        if item_filter is not None and not item_filter(item):
+            return False
+        view = LazyView(context.views(), item)
+        return all(condition(view) for condition in conditions)
+
+    return matches
 
 
 def brief(context: Context, ids: Sequence[WorknodeId | None], limit: int) -> Brief:
@@ -230,26 +253,37 @@ async def _walk(
 def _index_condition(query: Query, kinds: KindRegistry) -> Where:
     """Return an SQL condition that every match of *query* meets, to skip other items cheaply."""
     hint = EVERYTHING
-    if query.kind:
-        hint &= Where("kind = ?", (kinds.canonical_name(query.kind),))
-    if query.status is not None:
-        # The word can mean another status in each kind.
-        meanings = (choice_of(query.status, kinds.statuses(name)) for name in (*kinds.kinds, "?"))
-        choices = {as_choice(meaning or query.status) for meaning in meanings}
-        hint &= Where(f"choice IN ({', '.join('?' * len(choices))})", tuple(choices))
-    if query.stage == Stage.DONE:
+    if names := [kinds.canonical_name(kind) for kind in any_of(query.kind) if kind]:
+        hint &= _among("kind", names)
+    statuses = any_of(query.status)
+    if statuses and not any(map(is_stage_word, statuses)):
+        # A word can mean another status in each kind.
+        choices = {
+            as_choice(choice_of(status, kinds.statuses(name)) or status)
+            for status in statuses
+            for name in (*kinds.kinds, "?")
+        }
+        hint &= _among("choice", list(choices))
+    stages = stages_named(any_of(query.stage))
+    if stages == {Stage.DONE}:
         hint &= Where(f"state = {State.DONE}")
-    elif query.stage is not None:
+    elif stages and Stage.DONE not in stages:
         # An archived task counts as cancelled.
-        is_cancelled = query.stage == Stage.CANCELLED
-        hint &= TASKS & Where(f"state {'!=' if is_cancelled else '<'} {State.DONE}")
+        hint &= TASKS & Where(f"state {'!=' if Stage.CANCELLED in stages else '<'} {State.DONE}")
     others = Where(f"state = {State.OTHER}")
-    if query.priority is not None and (priority := priority_of(query.priority)) is not None:
-        hint &= others | Where("priority = ?", (priority,))
-    for name, value in (("labels", query.label), ("assignees", query.assignee)):
-        if value and value == value.strip() and value.lower() not in NULL_WORDS:
-            hint &= others | Where("instr(tags, ?)", (tag(name, value),))
+    priorities = [priority_of(text) for text in any_of(query.priority)]
+    if priorities and None not in priorities:
+        hint &= others | _among("priority", priorities)
+    assignees = () if query.unassigned else query.assignee
+    for name, values in (("labels", any_of(query.label)), ("assignees", any_of(assignees))):
+        if values and all(v and v == v.strip() and v.lower() not in NULL_WORDS for v in values):
+            sql = " OR ".join("instr(tags, ?)" for _ in values)
+            hint &= others | Where(f"({sql})", tuple(tag(name, value) for value in values))
     return hint
+
+
+def _among(column: str, values: Sequence[object]) -> Where:
+    return Where(f"{column} IN ({', '.join('?' * len(values))})", tuple(values))
 
 
 def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
@@ -285,53 +319,51 @@ ItemFilter = Callable[[WorknodeId], bool]
 
 def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
     """Return a cheap test of an item's type, status and owner; None if *query* needs none."""
-    kinds, status = parsing.registry, query.status
-    kind = query.kind and kinds.canonical_name(query.kind)
+    kinds, statuses = parsing.registry, any_of(query.status)
+    names = {kinds.canonical_name(kind) for kind in any_of(query.kind) if kind}
     is_mine = ownership_filter(context) if query.mine else None
-    if status is None and kind is None and is_mine is None:
+    is_in_stage = stage_filter(context, any_of(query.stage)) if any_of(query.stage) else None
+    stage_words = list(filter(is_stage_word, statuses))
+    has_stage_as_status = stage_filter(context, stage_words)
+    if not (statuses or names or is_mine or is_in_stage):
         return None
 
     @cache
-    def resolve_status(status: str, name: str) -> str:
-        """Map *status* to its name for the item type *name*; a task's `done` is `completed`."""
-        return as_choice(choice_of(status, kinds.statuses(name)) or status)
+    def wanted_statuses(name: str) -> set[str]:
+        """Map the statuses to their names in the kind *name*; a task's `done` is `completed`."""
+        return {as_choice(choice_of(word, kinds.statuses(name)) or word) for word in statuses}
 
-    def matches(worknode_id: WorknodeId) -> bool:
-        line = line_of(context.node.replica, worknode_id, kinds)
-        if kind is not None and line.kind != kind:
+    def matches(item: WorknodeId) -> bool:
+        line = line_of(context.node.replica, item, kinds)
+        if names and line.kind not in names:
             return False
-        if status is not None and (
-            line.status is None or as_choice(str(line.status)) != resolve_status(status, line.kind)
+        if statuses and not (
+            (line.status is not None and as_choice(str(line.status)) in wanted_statuses(line.kind))
+            or (stage_words and has_stage_as_status(item))
         ):
             return False
-        return is_mine is None or is_mine(worknode_id)
+        return all(test(item) for test in (is_in_stage, is_mine) if test is not None)
 
     return matches
 
 
 def _conditions(query: Query, parsing: ParseContext) -> list[Predicate]:
     """Return predicates for the query's `--where` text and for shorthands such as `--label`."""
-    texts = [] if query.where is None else [query.where]
-    shorthands = {"priority": query.priority, "assignees": query.assignee, "labels": query.label}
-    for name, value in shorthands.items():
-        if value is not None:
-            texts.append(f"{name} = {quoted(value)}")
-    if query.description is not None:
-        texts.append(f"description ~ {quoted(query.description)}")
-    if query.due is not None:
-        texts.append(f"due <= {quoted(query.due)}")
-    if query.stage == _OPEN:
-        texts.append(f"stage and stage != {Stage.DONE} and stage != {Stage.CANCELLED}")
-    elif query.stage is not None:
-        if query.stage not in set(Stage):
-            raise UsageError(
-                f"{query.stage!r:.60} is not a task stage", hint=f"use {', '.join([_OPEN, *Stage])}"
-            )
-        texts.append(f"stage = {query.stage}")
-    if query.type is not None:
+
+    def each(template: str, values: AnyOf) -> list[str]:
+        return [template.format(quoted(value)) for value in any_of(values)]
+
+    alternatives_by_filter = (
+        each("priority = {}", query.priority),
+        each("assignees = {}", query.assignee) + ["not assignees"] * query.unassigned,
+        each("labels = {}", query.label),
+        each("description ~ {}", query.description),
+        each("due <= {}", query.due),
         # An item without a type goes by its kind, so `--type task` finds plain tasks.
-        texts.append(f"type = {quoted(query.type)} or (not type and kind = {quoted(query.type)})")
-    return [Predicate(text, parsing) for text in texts]
+        each("type = {0} or (not type and kind = {0})", query.type),
+    )
+    texts = [" or ".join(texts) for texts in alternatives_by_filter if texts]
+    return [Predicate(text, parsing) for text in (*any_of(query.where), *texts)]
 
 
 @frozen
@@ -368,12 +400,15 @@ def _select_fields(view: Mapping[str, Json], columns: list[FieldRef]) -> ChosenF
 
 def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
     """Raise UsageError if a query that found nothing names an unknown item type or status."""
-    kind, status = query.kind, query.status
-    if kind is not None:
+    kinds = any_of(query.kind)
+    for kind in kinds:
         registry.known(kind)
-    known = registry.statuses(kind)
-    if status is not None and known and not any(choice_of(status, (choice,)) for choice in known):
-        raise UsageError(f"{status!r:.60} is not a known status", hint=alternatives(status, known))
+    each_kind: Sequence[str | None] = kinds or [None]
+    known = [status for kind in each_kind for status in registry.statuses(kind)]
+    for status in any_of(query.status) if known else ():
+        if not is_stage_word(status) and not any(choice_of(status, (one,)) for one in known):
+            hint = alternatives(status, known)
+            raise UsageError(f"{status!r:.60} is not a known status", hint=hint)
 
 
 def _after(

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 import trio
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -27,6 +28,7 @@ from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     claim_outcome,
+    current_delivery,
     describe_obstacle,
     holder_name,
     is_lease_expired,
@@ -34,9 +36,9 @@ from mesh.features.agents.claim_views import (
     next_step_hint,
     work_view,
 )
-from mesh.features.agents.registry import agent_writes, cross_region_write
+from mesh.features.agents.registry import agent_of, agent_writes, cross_region_writes, region_of
 from mesh.features.memory.handlers import comment_on
-from mesh.features.query.listing import Brief, brief
+from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.ready import explain, list_ready, offered, offers
@@ -85,7 +87,7 @@ async def ready(
     context: Context, args: ReadyArgs
 ) -> WorkView | Sequence[WorknodeSummary] | Brief | None:
     await refresh_backlog(context.node, TimeSlices(context.node))
-    task_filter = TaskFilter.of(args)
+    task_filter = evolve(TaskFilter.of(args), accept=filter_of(context, args))
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         return await claim_best(context, task_filter, options, will_retry=args["waits"])
@@ -166,12 +168,6 @@ def _select(
     return available.best(
         waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
     )
-
-
-def _is_in_other_region(context: Context, task_id: WorknodeId) -> bool:
-    """Whether the task is labelled to run in a region (location) other than this node's."""
-    region = context.node.beats.region
-    return bool(region) and context.node.tasks.region(task_id) not in {"", region}
 
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
@@ -361,10 +357,8 @@ async def submit_as_agent(
     process, region = context.process, node.beats.region
     registration = agent_writes(node.replica, session, process, node_name=node.name, region=region)
     extra = [*registration, *branch_writes(context, task_id, branch)]
-    if _is_in_other_region(context, task_id) and any(
-        isinstance(w, FinishTask) and w.ok for w in writes
-    ):
-        extra.append(cross_region_write(node.replica, session, node.tasks.region(task_id)))
+    if any(isinstance(w, FinishTask) and w.ok and w.node == task_id for w in writes):
+        extra += _help_writes(context, task_id)
     try:
         await context.submit([*extra, *writes])
     except Denied:
@@ -374,6 +368,22 @@ async def submit_as_agent(
         await context.submit(writes)
     except Conflict as error:
         raise already_claimed_error(context, task_id) from error
+
+
+def _help_writes(context: Context, task_id: WorknodeId) -> list[Write]:
+    """Return the write that credits a completed task to the region that did the work."""
+    node, replica = context.node, context.node.replica
+    if not (region := node.tasks.region(task_id)):
+        return []
+    delivery, helper = current_delivery(replica, task_id), node.beats.region
+    if delivery is not None:
+        author = replica.author_of(delivery.dot)
+        claim = replica.store.task_state(task_id).claims.get((author, delivery.attempt))
+        helper = region_of(replica, agent_of(replica, author, claim.session)) if claim else ""
+    is_own = helper == node.beats.region
+    return cross_region_writes(
+        replica, context.session, region=region, helper=helper, is_own=is_own
+    )
 
 
 # -- holding ------------------------------------------------------------------------------------

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Sequence
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
+from attrs import evolve
+
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
@@ -27,7 +29,9 @@ from mesh.worknode.text import Json, node_value
 from mesh.worknode.voters import nearest_voters
 
 _EXAMPLE: Final = 'write [{"title": "A"}, {"title": "B", "after": ["A"], "subtasks": […]}]'
-_STRUCTURE: Final = frozenset({"title", "kind", "ref", "after", "depends_on", "subtasks"})
+_STRUCTURE: Final = frozenset(
+    {"title", "kind", "ref", "after", "depends_on", "subtasks", "parent", "under"}
+)
 
 
 class Planned(WorknodeRef):
@@ -39,7 +43,11 @@ class Planned(WorknodeRef):
 
 @frozen
 class Step:
-    """One task parsed from the input of `mesh batch`; *parent* is the index of its parent task."""
+    """
+    One task parsed from the input of `mesh batch`.
+
+    *parent* is the index of its parent task, and *under* names a parent outside the batch.
+    """
 
     title: str
     kind: str
@@ -48,6 +56,7 @@ class Step:
     fields: dict[str, Json]
     parent: int | None
     depth: int
+    under: str | None = None
 
 
 def parse_plan(text: str) -> list[Step]:
@@ -71,7 +80,47 @@ def parse_plan(text: str) -> list[Step]:
         steps.append(_step(item, parent, 0 if parent is None else steps[parent].depth + 1))
     if not steps:
         raise UsageError("the batch is empty", hint=_EXAMPLE)
-    return steps
+    return _with_named_parents(steps)
+
+
+def _with_named_parents(steps: Sequence[Step]) -> list[Step]:
+    """Nest the tasks whose `parent` is in the batch, and order all of them depth first."""
+    children: defaultdict[int | None, list[int]] = defaultdict(list)
+    inside: set[int] = set()
+    for index, step in enumerate(steps):
+        named = None if step.under is None else _index_of(steps, step.under, "parent")
+        if step.under is not None and step.parent is not None and named != step.parent:
+            raise UsageError(
+                f"{step.title!r:.80} is in `subtasks`, but names another parent",
+                hint="use either `subtasks` or `parent` for a task",
+            )
+        children[step.parent if named is None else named].append(index)
+        inside |= set() if named is None else {index}
+    ordered: list[Step] = []
+    stack: list[tuple[int, int | None]] = [(index, None) for index in reversed(children[None])]
+    while stack:
+        index, parent = stack.pop()
+        stack += [(child, len(ordered)) for child in reversed(children[index])]
+        depth = 0 if parent is None else ordered[parent].depth + 1
+        under = None if index in inside else steps[index].under
+        ordered.append(evolve(steps[index], parent=parent, depth=depth, under=under))
+    if len(ordered) < len(steps):
+        raise Precondition(
+            "the batch's parents form a cycle", hint="remove `parent` from one of its tasks"
+        )
+    return ordered
+
+
+def _index_of(steps: Sequence[Step], name: str, key: str) -> int | None:
+    """Return the task of the batch with this ref or else title, which the field *key* names."""
+    by_ref = [index for index, step in enumerate(steps) if step.ref == name]
+    matches = by_ref or [index for index, step in enumerate(steps) if step.title == name]
+    if len(matches) > 1:
+        raise UsageError(
+            f"{name!r:.80} matches {len(matches)} tasks of the batch",
+            hint=f"give each task a unique `ref`, and use that in `{key}`",
+        )
+    return next(iter(matches), None)
 
 
 def _as_list(value: Json) -> list[Json]:
@@ -79,6 +128,7 @@ def _as_list(value: Json) -> list[Json]:
 
 
 def _step(item: dict[str, Json], parent: int | None, depth: int) -> Step:
+    under = item.get("under") if item.get("parent") is None else item["parent"]
     return Step(
         title=item["title"],
         kind=str(item.get("kind") or "task"),
@@ -87,6 +137,7 @@ def _step(item: dict[str, Json], parent: int | None, depth: int) -> Step:
         fields={name: value for name, value in item.items() if name not in _STRUCTURE},
         parent=parent,
         depth=depth,
+        under=None if under in (None, "") else str(under),
     )
 
 
@@ -98,30 +149,41 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         )
     steps, replica = parse_plan(args["plan"]), context.node.replica
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
-    check_quota(context, root, "task")
-    why = await why_exclusive(context, root, kind="task", has_key=False, is_requested=False)
+    # The existing item below which each task is created, directly or as a subtask.
+    tops: list[WorknodeId] = []
+    for step in steps:
+        top = root if step.under is None else _existing(context, step, step.under, "parent")
+        tops.append(top if step.parent is None else tops[step.parent])
+    whys = {}
+    for top in dict.fromkeys(tops):
+        check_quota(context, top, "task")
+        whys[top] = await why_exclusive(
+            context, top, kind="task", has_key=False, is_requested=False
+        )
     ids: list[WorknodeId] = []
     writes: list[Write] = []
-    for step in steps:
+    for step, top in zip(steps, tops, strict=True):
         composed = create_writes(
             parse_context(context),
             author=replica.author,
-            parent=root if step.parent is None else ids[step.parent],
+            parent=top if step.parent is None else ids[step.parent],
             kind=step.kind,
             title=step.title,
             fields=step.fields,
             nonce=os.urandom(NONCE_BYTES),
         )
         ids.append(composed.node)
-        if why and step.kind == "task":
+        if (why := whys[top]) and step.kind == "task":
             writes += exclusive_task_writes(
-                composed, nearest_voters(replica.store, root)[1], why, has_key=False
+                composed, nearest_voters(replica.store, top)[1], why, has_key=False
             )
         else:
             writes += composed.writes
     links = list(_links(context, steps, ids))
     _reject_cycles(steps, ids, links)
-    reject_dependency_cycles(context, links, root)
+    top_of = dict(zip(ids, tops, strict=True))
+    for top in whys:
+        reject_dependency_cycles(context, [link for link in links if top_of[link.node] == top], top)
     await context.submit([*writes, *links])
     return [
         {**reference(replica, task), "ref": step.ref, "depth": step.depth}
@@ -134,28 +196,19 @@ def _links(
 ) -> Iterator[AddToSet]:
     for task, step in zip(ids, steps, strict=True):
         for name in step.after:
-            by_ref = [
-                step_id for step_id, other in zip(ids, steps, strict=True) if other.ref == name
-            ]
-            by_title = [
-                step_id for step_id, other in zip(ids, steps, strict=True) if other.title == name
-            ]
-            matches = by_ref or by_title or [_existing(context, step, name)]
-            if len(matches) > 1:
-                raise UsageError(
-                    f"{name!r:.80} matches {len(matches)} tasks of the batch",
-                    hint="give each task a unique `ref`, and use that in `after`",
-                )
-            yield AddToSet(task, NS_PLAIN, "depends_on", node_value(matches[0]))
+            index = _index_of(steps, name, "after")
+            needed = _existing(context, step, name, "after") if index is None else ids[index]
+            yield AddToSet(task, NS_PLAIN, "depends_on", node_value(needed))
 
 
-def _existing(context: Context, step: Step, name: str) -> WorknodeId:
+def _existing(context: Context, step: Step, name: str, key: str) -> WorknodeId:
     try:
         return resolve(context.node.replica, name)
     except NotFound:
+        relation = "depends on" if key == "after" else "has the parent"
         raise NotFound(
-            f"{step.title!r:.80} depends on {name!r:.80}, which does not exist",
-            hint="in `after`, use a ref or title from the batch, or the id of an existing task",
+            f"{step.title!r:.80} {relation} {name!r:.80}, which does not exist",
+            hint=f"in `{key}`, use a ref or title from the batch, or the id of an existing task",
         ) from None
 
 

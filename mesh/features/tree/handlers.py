@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from typing import TypedDict
 
 from capability.ids import NONCE_BYTES, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
@@ -14,6 +15,7 @@ from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import WorkView, describe_obstacle, work_view
 from mesh.features.agents.live_record import with_live_fields
 from mesh.features.agents.usage import took_s
+from mesh.features.files.views import FileView, file_view
 from mesh.features.memory.handlers import comment_on
 from mesh.features.policy.quotas import check_quota
 from mesh.features.query.durations import expected_s
@@ -38,13 +40,15 @@ from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import create_writes, shared_key, update_writes
+from mesh.worknode.delivery import LAND
+from mesh.worknode.files import INTERNAL_ROLES, files_of
 from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import Store
-from mesh.worknode.text import id_text, node_of
+from mesh.worknode.text import id_text, node_of, to_json
 from mesh.worknode.text_versions import VERSION_CELLS
 from mesh.worknode.view import WorknodeSummary, kind_of
 from mesh.worknode.voters import nearest_voters
@@ -59,11 +63,17 @@ class Created(WorknodeSummary):
     existed: bool
 
 
-class WorknodeDetails(WorknodeSummary, Levels, Costs):
+class Attachments(TypedDict):
+    """The files that were attached to an item on purpose, unlike logs and patches."""
+
+    files: list[FileView]
+
+
+class WorknodeDetails(WorknodeSummary, Levels, Costs, Attachments):
     """The response of `mesh show` for a tree item that is not a task."""
 
 
-class TaskDetails(WorkView, Levels, Costs, TaskHistory):
+class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments):
     """The response of `mesh show` for a task: its fields, blockers, attempts and costs."""
 
     why: str | None
@@ -74,6 +84,8 @@ class TaskDetails(WorkView, Levels, Costs, TaskHistory):
     subitems: int
     took_s: int | None
     expected_s: int | None
+    #: The branch on which its work must land.
+    target: str | None
 
 
 async def _submit_if_any(context: Context, writes: Sequence[Write]) -> None:
@@ -153,15 +165,18 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     worknode_id = resolve(replica, args["node"])
     _warn_of_conflicts(context, worknode_id)
     levels, costs = levels_of(context, worknode_id), costs_of(context, worknode_id)
+    records = files_of(replica.store, worknode_id)
+    files = [file_view(context, file) for file in records if file.role not in INTERNAL_ROLES]
     if kind_of(replica.store, worknode_id) not in CLAIMABLE:
         view = context.response(worknode_id)
         if view["kind"] == "agent" and not context.is_short:
             view = with_live_fields(context, worknode_id, context.view(worknode_id))
-        details: WorknodeDetails = {**view, **levels, **costs}
+        details: WorknodeDetails = {**view, **levels, **costs, "files": files}
         return details
     history = await history_of(context, worknode_id)
     obstacle = context.node.tasks.obstacle(worknode_id, context.node.now().wall_ms)
     took = took_s(replica, worknode_id)
+    target = to_json(read_fields(replica, worknode_id).register(NS_PLAIN, LAND))
     task: TaskDetails = {
         **work_view(context, worknode_id),
         "why": None if obstacle is None else describe_obstacle(replica, obstacle),
@@ -171,6 +186,8 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         "subitems": _count_subitems(replica.store, worknode_id),
         "took_s": took,
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
+        "target": str(target.get("branch")) if isinstance(target, dict) else None,
+        "files": files,
         **levels,
         **costs,
         **history,

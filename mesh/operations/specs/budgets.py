@@ -132,10 +132,30 @@ _RECORD: Final = Operation(
     subtree=("node",),
 )
 
+_CORRECT: Final = Operation(
+    "usage_correct",
+    "mesh.features.policy.budgets:correct_usage",
+    (
+        *(
+            argument
+            for argument in _RECORD.arguments
+            if argument.name in {"node", "input_tokens", "cached_tokens", "output_tokens", "cost"}
+        ),
+        _count("run", "The run's number in `mesh show`. Needed if there are several."),
+    ),
+    effect="write",
+    help="Correct the cost or tokens that were recorded for a run.",
+    text="The values replace what the agent has reported, in budgets and reports. Example: `mesh "
+    "usage correct 4ozx --cost 0.42`.",
+    answer=_RECORD.answer,
+    needs="PLAN",
+    errors=(_MISSING, (5, "the task has no such run"), _DENIED),
+)
+
 FAMILY: Final = Family(
     "budgets",
     "Cost and budgets",
-    (_SET, _SHOW, _REMOVE, _RECORD),
+    (_SET, _SHOW, _REMOVE, _RECORD, _CORRECT),
     groups=(
         ("budget", "Limit what a subtree may spend."),
         ("usage", "Record the model tokens and money that tasks use."),

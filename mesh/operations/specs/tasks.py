@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
-from mesh.operations.specs.worknodes import BRIEF, WORKNODES_MAX
+from mesh.operations.specs.worknodes import BRIEF, FILTERS, WORKNODES_MAX
 
 _MISSING: Final = (3, "no such item")
 _HELD: Final = (4, "another agent has claimed it")
@@ -99,6 +99,7 @@ _READY: Final = Operation(
         ),
         BRIEF,
         _UNDER,
+        *FILTERS,
         _SKILLS,
         _CHECKS,
         _RESPECT,

@@ -148,15 +148,18 @@ _SHOW: Final = Operation(
     text="ITEM is an id, an id prefix, or a path of names. Example: `mesh show 4ozx`.",
     answer="the item. A task has `claim`, `result`, `alternates`, `why` it cannot start, "
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or `expected_s` (estimated from its "
-    "siblings), `attempts`, `failure`, `questions` and `escalations`. Also the subtree's `usage`, "
-    "the `budgets` that apply, and any non-default `levels`",
+    "siblings), `attempts`, `failure`, `questions`, `escalations` and its `target` branch. Also "
+    "the attached `files`, the subtree's `usage`, the `budgets` that apply, and any non-default "
+    "`levels`",
     errors=(_MISSING,),
     may="read",
     subtree=("node",),
 )
 
-#: The filters and output options of a listing.
-LISTED: Final = (
+_ANY_OF: Final = frozenset(
+    {"kind", "status", "priority", "assignee", "label", "type", "description", "stage"}
+)
+_LISTED: Final = (
     _BELOW,
     Argument("kind", help="List only items of this kind, such as task or project."),
     Argument("status", help="List only items with this status."),
@@ -166,6 +169,7 @@ LISTED: Final = (
         help="List only items with this text in the title or description.",
     ),
     Argument("mine", "flag", default=False, help="List only items claimed by or assigned to you."),
+    Argument("unassigned", "flag", default=False, help="List only items assigned to nobody."),
     Argument("archived", "flag", default=False, help="List archived items instead."),
     Argument(
         "astray",
@@ -209,6 +213,14 @@ LISTED: Final = (
     _PAST,
     _LIMIT,
 )
+#: The filters and output options of a listing.
+LISTED: Final = tuple(argument._replace(is_any_of=argument.name in _ANY_OF) for argument in _LISTED)
+#: The filters that `ready` takes too.
+FILTERS: Final = tuple(
+    argument
+    for argument in LISTED
+    if argument.name in {*_ANY_OF, "mine", "unassigned", "where", "due"}
+)
 
 _LIST: Final = Operation(
     "list",
@@ -217,7 +229,8 @@ _LIST: Final = Operation(
     effect="read",
     help="List items, optionally filtered.",
     text="Items are in tree order unless you use --sort. Example: `mesh list --stage ready -l "
-    "web`. For the syntax of --where, see docs/guides/queries.md.",
+    "web`. A repeated filter matches any of its values. "
+    "For the syntax of --where, see docs/guides/queries.md.",
     answer="a list of items; with --fields, of `id, short` and those fields",
     errors=(_MISSING, (5, "the item named by --past is not in the results")),
     may="read",

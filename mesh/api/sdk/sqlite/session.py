@@ -19,6 +19,7 @@ from mesh.api.sdk.sqlite.views import Transaction, session_label
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
+from mesh.operations.specs.worknodes import FILTERS
 from mesh.worknode.text import iso
 
 if TYPE_CHECKING:
@@ -51,6 +52,7 @@ HANDLERS: Final[Mapping[str, Handler]] = {
 _UNSUPPORTED: Final = {
     "list": (
         "mine",
+        "unassigned",
         "archived",
         "astray",
         "where",
@@ -64,7 +66,7 @@ _UNSUPPORTED: Final = {
         "sort",
         "fields",
     ),
-    "ready": ("explain", "offline", "brief"),
+    "ready": ("explain", "offline", "brief", *(argument.name for argument in FILTERS)),
     "update": ("append", "under"),
     "claim": ("offline",),
     "done": ("offline", "override"),

@@ -13,6 +13,7 @@ from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
+from mesh.operations.arguments import any_of
 from mesh.operations.local_time import LocalZone
 from mesh.operations.shorthands import changes_of
 from mesh.worknode.compose import check_expected, create_writes, shared_key, update_writes
@@ -249,7 +250,8 @@ def _instant(text: str | None) -> int | None:
 
 def list_(tx: Transaction, args: dict[str, Any]) -> Any:
     """List the items that match the filters in *args*, in creation order."""
-    kind = args["kind"] and KindRegistry().canonical_name(args["kind"])
+    kinds = {KindRegistry().canonical_name(kind) for kind in any_of(args["kind"]) if kind}
+    statuses = any_of(args["status"])
     query, past = unaccented(args["text"] or ""), 0
     if args["past"]:
         past = tx.find(args["past"])["number"]
@@ -260,11 +262,11 @@ def list_(tx: Transaction, args: dict[str, Any]) -> Any:
     for row in tx.query("SELECT * FROM worknodes WHERE number > ? ORDER BY number", past):
         if len(views) >= args["limit"]:
             break
-        if kind is not None and row["kind"] != kind:
+        if kinds and row["kind"] not in kinds:
             continue
         if below is not None and row["id"] not in below:
             continue
-        if args["status"] is not None and choice_of(args["status"], [row["status"] or ""]) is None:
+        if statuses and not any(choice_of(status, [row["status"] or ""]) for status in statuses):
             continue
         view = tx.view(row["id"])
         text = f"{view['title']}\n{view['fields'].get('description', '')}"

@@ -1,0 +1,64 @@
+"""The words by which a listing selects stages: their names, and those that other output prints."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final
+
+from capability.ids import WorknodeId
+from mesh.core.errors import UsageError
+from mesh.operations.context import Context
+from mesh.worknode.fuzzy_match import as_choice
+from mesh.worknode.obstacles import column_of
+from mesh.worknode.stage import Stage
+
+_OPEN: Final = frozenset(Stage) - {Stage.DONE, Stage.CANCELLED}
+#: The columns of `mesh backlog` that are no stage. They select by the task's obstacle.
+_COLUMNS: Final = frozenset({"later", "stuck"})
+_WORDS: Final[Mapping[str, frozenset[Stage]]] = {
+    **{stage.value: frozenset({stage}) for stage in Stage},
+    **dict.fromkeys(("open", *sorted(_COLUMNS)), _OPEN),
+    **dict.fromkeys(("claimed", "in_progress"), frozenset({Stage.RUNNING})),
+    **dict.fromkeys(("completed", "landed"), frozenset({Stage.DONE})),
+    "pending": frozenset({Stage.READY, Stage.WAITING}),
+    "delivered": frozenset({Stage.REVIEW, Stage.LANDING}),
+    "in_review": frozenset({Stage.REVIEW}),
+    "canceled": frozenset({Stage.CANCELLED}),
+}
+#: The words that `--status` takes for stages too, since no status of a task means them.
+_NOT_STATUSES: Final = frozenset(
+    {"ready", "running", "review", "landing", "needs_answer", "delivered", "later"}
+)
+
+
+def is_stage_word(status: str) -> bool:
+    """Return whether a value of `--status` names a stage."""
+    return as_choice(status) in _NOT_STATUSES
+
+
+def stages_named(words: Iterable[str]) -> set[Stage]:
+    """Return the stages in which a task that matches one of *words* can be. Raises UsageError."""
+    stages: set[Stage] = set()
+    for word in words:
+        if as_choice(word) not in _WORDS:
+            raise UsageError(
+                f"{word!r:.60} is not a task stage", hint=f"use {', '.join(['open', *Stage])}"
+            )
+        stages |= _WORDS[as_choice(word)]
+    return stages
+
+
+def stage_filter(context: Context, words: Iterable[str]) -> Callable[[WorknodeId], bool]:
+    """Return a test of whether a task matches one of *words*. Raises UsageError."""
+    node, words = context.node, list(words)
+    columns = _COLUMNS.intersection(map(as_choice, words))
+    stages = stages_named(word for word in words if as_choice(word) not in columns)
+
+    def matches(item: WorknodeId) -> bool:
+        now_ms = node.now().wall_ms
+        stage = node.tasks.stage(item, now_ms)
+        if stage in stages or not columns or stage not in _OPEN:
+            return stage in stages
+        return column_of(node.tasks.obstacle(item, now_ms)) in columns
+
+    return matches
