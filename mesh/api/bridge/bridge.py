@@ -4,6 +4,9 @@ The bridge loop, which keeps the tasks of Claude Flow and the mesh in sync.
 A task is free on at most one side, and moves in two steps: it is withdrawn from one side, then
 offered on the other. In between nobody can claim it, so killing the bridge never leaves a task
 available twice. The bridge stores no state; each run continues from what both sides show.
+
+A task is complete on both sides or on neither. If Claude Flow finishes one that needs review, the
+bridge delivers it as any agent would, and reserves its row until the mesh has decided.
 """
 
 from __future__ import annotations
@@ -22,15 +25,17 @@ from capability.ids import CLASS_SHARED, worknode_id
 from crdt.classes import define, field
 from mesh.api.bridge.rows import MESH_ROW_PREFIX, Source, Task, changed, digest
 from mesh.api.bridge.sharing import Divider, read_share, store_share
-from mesh.api.bridge.stores import NewTask, Outcome, Store
+from mesh.api.bridge.stores import NOTE, NewTask, Outcome, Store
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Session
-from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown
+from mesh.core.errors import MeshError, NotFound, PlanViolation, Unavailable, Unknown
+from mesh.features.imports.claude_flow.values import STATUSES
 from mesh.features.imports.items import Item, pack
 from mesh.swarm.selection import PROPAGATION_S
 from mesh.worknode.compose import shared_key
-from mesh.worknode.task_state import ENDED, FREE
+from mesh.worknode.stage import Stage
+from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes, id_text
 
 #: The agent session under which the bridge claims mesh tasks while Claude Flow offers them.
@@ -43,28 +48,67 @@ _PAGE_SIZE: Final = 5_000
 _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")
 
 #: A task's state in the mesh: reserved for Claude Flow by its status or by the bridge's claim; or
-#: else ready, waiting, claimed by an agent, or ended.
+#: else ready, waiting, claimed by an agent, parked (in review, landing or needs_answer), or ended.
+#: A task is `pinned` if it is ready, but only a worker of the mesh can land it.
 MeshState = Literal[
-    "reserved_by_status", "reserved_by_claim", "free", "waiting", "claimed", "ended"
+    "reserved_by_status",
+    "reserved_by_claim",
+    "free",
+    "pinned",
+    "waiting",
+    "claimed",
+    "parked",
+    "ended",
 ]
 _RESERVED: Final = frozenset({"reserved_by_status", "reserved_by_claim"})
+_UNCLAIMED: Final = frozenset({"free", "pinned", "waiting"})
+_PARKED: Final = frozenset({Stage.REVIEW, Stage.LANDING, Stage.NEEDS_ANSWER})
+
+
+def _is_ended(view: Worknode) -> bool:
+    stage = view.get("stage")
+    return (
+        stage is not None
+        and stage not in _PARKED
+        and (stage == Stage.CANCELLED or view.status in ENDED)
+    )
 
 
 def mesh_state(view: Worknode) -> MeshState:
-    """
-    Classify a task, as returned by `mesh show`, by who can work on it in the mesh.
-
-    It is ended, claimed by a mesh agent, waiting, ready to claim, or reserved: withheld from mesh
-    agents so that those of Claude Flow, a separate agent orchestrator, can take it.
-    """
-    claim, status = view.get("claim"), view.status or "pending"
-    if status in ENDED or view["archived"]:
+    """Classify a task, as `mesh show` returns it, by who can work on it."""
+    claim, stage = view.get("claim"), view.get("stage")
+    if stage is None or _is_ended(view):
         return "ended"
+    if stage in _PARKED:
+        return "parked"
     if claim is not None and claim["lease"] != "over":
         return "reserved_by_claim" if claim["session"] == SESSION else "claimed"
-    if status not in FREE:
+    if stage == Stage.RUNNING:
         return "reserved_by_status"
-    return "waiting" if view.get("why") else "free"
+    if stage != Stage.READY:
+        return "waiting"
+    return "pinned" if view.get("target") else "free"
+
+
+def _is_delivered_by_bridge(view: Worknode) -> bool:
+    """Return whether the task's latest delivery is a result of Claude Flow."""
+    delivered = view.fields.get("delivered")
+    return isinstance(delivered, dict) and str(delivered.get("by")).startswith(SESSION)
+
+
+def _is_imported_as_ended(view: Worknode) -> bool:
+    return STATUSES.get(str(view.fields.get("source_status"))) in ENDED
+
+
+def _note(view: Worknode) -> str | None:
+    """Return what the next agent must know: why the last attempt failed, and the answers."""
+    answers = [
+        f"{question['text']} Answer: {question['answer']['text']}"
+        for question in view.get("questions") or ()
+        if question["answer"]
+    ]
+    lines = [*filter(None, [view.get("failure")]), *answers]
+    return NOTE + "\n".join(lines) if lines else None
 
 
 @define(eq=False)
@@ -185,7 +229,7 @@ class Bridge:
                 under=self._root, kind="task", past=views[-1] if views else None, limit=_PAGE_SIZE
             ):
                 for view in views:
-                    is_over = view.status in ENDED
+                    is_over = _is_ended(view)
                     self._states[view.id] = "ended" if is_over else "reserved_by_status"
                     # The status alone does not distinguish a task reserved for Claude Flow from one
                     # that a worker has claimed.
@@ -212,17 +256,26 @@ class Bridge:
         for reason in snapshot.unsynced:
             self.notify(f"not synchronized: {reason}")
         tasks = {self._node(item): task for item, task in snapshot.tasks.items()}
-        # Do not reopen a task finished in the mesh because a Claude Flow agent took it anyway.
-        already_done = {node for node, task in tasks.items() if task.flow_state == "taken"}
-        already_done = {node for node in already_done if self._states.get(node) == "ended"}
+        # Do not reopen a task that ended in the mesh because its row is still held.
+        already_done = {
+            node
+            for node, task in tasks.items()
+            if task.flow_state != "ended" and self._states.get(node) == "ended"
+        }
         items = [
             item
             for item in changed(snapshot.items, self._digests)
             if not already_done or self._node(item.id) not in already_done
         ]
         if items or not self._version:
+            # A completion that the import may not write is delivered by `_sync_task`.
+            delivered = {item for item, task in snapshot.tasks.items() if task.outcome}
             for remark in (await self._import(items))["skipped"]:
-                self.notify(f"not synchronized: {remark['reason']}")
+                if remark["reason"].partition(": ")[0] not in delivered:
+                    self.notify(f"not synchronized: {remark['reason']}")
+            # The import may have changed their status, and the bridge ignores its own events.
+            nodes = (self._node(item.id) for item in items)
+            self._dirty.update(node for node in nodes if self._states.get(node) in _UNCLAIMED)
             self._digests.update((item.id, digest(item)) for item in items)
             if not self._version and self.share is not None:
                 await store_share(self.mesh, self._root, self.share)
@@ -252,8 +305,8 @@ class Bridge:
         if task is None:
             return
         state = self._states[view.id] = mesh_state(view)
-        if state in _RESERVED and task.outcome is not None:
-            await self._finish(view, task.outcome)
+        if task.outcome is not None and await self._take_outcome(task, view, task.outcome):
+            return
         if state in _RESERVED or task.flow_state == state == "ended":
             return
         if task.flow_state == "free" and not await self._reserve_for_mesh([view.id]):
@@ -261,10 +314,10 @@ class Bridge:
             self._version = ()
         elif task.flow_state == "reserved_for_mesh":
             await self._copy_progress(task, view, state)
-        elif state in {"free", "waiting"} and task.flow_state == "taken":
+        elif state in _UNCLAIMED and task.flow_state == "taken":
             await self.mesh.update(view, set={"status": "in_progress"})
             self._states[view.id] = "reserved_by_status"
-        else:
+        elif view.get("stage") != Stage.NEEDS_ANSWER:
             self.notify(
                 f"not synchronized: {view.title} is {view.status} in the mesh, but has another "
                 "status in Claude Flow"
@@ -282,18 +335,53 @@ class Bridge:
                 task.flow_state = "ended"
                 self.counts["here"] += 1
 
-    async def _finish(self, view: Worknode, outcome: Outcome) -> None:
+    async def _take_outcome(self, task: Task, view: Worknode, outcome: Outcome) -> bool:
         """
-        Finish a mesh task with the *outcome* from an agent of the Claude Flow orchestrator.
+        Apply the outcome of a Claude Flow agent, unless the import has; return whether it did.
 
-        This is only for tasks that were created in the mesh. Those created in Claude Flow get their
-        outcome when its task files are next imported.
+        The import cannot for a task that was created in the mesh, or that has gates or a plan.
         """
-        if self._states[view.id] == "reserved_by_claim" and outcome.status == "completed":
-            await self.mesh.done(view, result=outcome.text or None)
-        else:
-            await self.mesh.update(view, set={"status": outcome.status})
-        self._states[view.id] = "ended"
+        state, is_completed = self._states[view.id], outcome.status == "completed"
+        if state == "ended" or (not task.is_from_mesh and _is_imported_as_ended(view)):
+            return False
+        if state not in _RESERVED and is_completed and _is_delivered_by_bridge(view):
+            await self._retake(task)  # The bridge stopped right after the delivery.
+            return True
+        if state not in _RESERVED and (task.is_from_mesh or state not in _UNCLAIMED):
+            return False
+        try:
+            if is_completed:
+                await self._deliver(view, outcome)
+            else:
+                await self.mesh.update(view, set={"status": outcome.status})
+        except MeshError as error:
+            if isinstance(error, Unavailable | Unknown):
+                raise
+            self.notify(f"not synchronized: {view.title}: {error.message}")
+            self._dirty.add(view.id)
+            return True
+        self._states[view.id] = mesh_state(await self.mesh.show(view))
+        if self._states[view.id] != "ended":
+            await self._retake(task)
+        return True
+
+    async def _deliver(self, view: Worknode, outcome: Outcome) -> None:
+        """Finish a task as an agent in the project's folder would."""
+        if self._states[view.id] != "reserved_by_claim":
+            await self.mesh.ask("claim", node=view.id, person=True)
+        path = self.source.path.absolute()
+        # Claude Flow's agents work in the user's checkout, whose commits must never be landed.
+        folder = None if view.get("target") else str(path if path.is_dir() else path.parent)
+        try:
+            await self.mesh.ask("done", node=view.id, result=outcome.text or None, folder=folder)
+        except PlanViolation as error:
+            await self.mesh.fail(view, reason=error.message)
+
+    async def _retake(self, task: Task) -> None:
+        if await to_thread.run_sync(task.store.retake, task.row):
+            task.flow_state, task.outcome = "reserved_for_mesh", None
+        # Import the row now: later, its status could overwrite a reviewer's decision.
+        await self._import_changes()
 
     async def _full_result(self, view: Worknode) -> str:
         """Return a task's result text, reassembling a long one from its separate document."""
@@ -426,6 +514,10 @@ class Bridge:
         return confirmed
 
     async def _offer_to_claude_flow(self, nodes: list[str]) -> None:
+        for view in await self._call_each("show", nodes):
+            if note := _note(Worknode(view)):
+                task = self._tasks[view["id"]]
+                await to_thread.run_sync(task.store.leave_note, task.row, note)
         for store, rows in self._by_store(nodes):
             released = await to_thread.run_sync(store.release, list(rows))
             for row, node in rows.items():

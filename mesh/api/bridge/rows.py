@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from crdt.classes import define, field, frozen
-from mesh.api.bridge.stores import HOLDER, Outcome, Store, open_store
+from mesh.api.bridge.stores import HOLDER, NOTE, Outcome, Store, open_store
 from mesh.core.errors import MeshError
 from mesh.features.imports.claude_flow import places, read_all
 from mesh.features.imports.claude_flow.mapping import first_value, holders_of
@@ -36,8 +36,12 @@ class Task:
     store: Store
     row: str
     flow_state: FlowState
-    #: For a task created in the mesh, the outcome that Claude Flow's agent reported.
+    #: The outcome that Claude Flow's agent reported.
     outcome: Outcome | None = None
+
+    @property
+    def is_from_mesh(self) -> bool:
+        return self.row.startswith(MESH_ROW_PREFIX)
 
 
 @frozen
@@ -90,29 +94,23 @@ class Source:
             if item.kind != "task":
                 continue
             legacy = item.fields[LEGACY]
-            ident, holders = (
-                text(first_value(legacy["row"], "id", "taskId")),
-                holders_of(legacy["row"]),
-            )
+            ident = text(first_value(legacy["row"], "id", "task_id", "taskId"))
+            holders, reported = holders_of(legacy["row"]), _outcome(legacy["row"])
             # A task in a memory table is not a row that agents can claim.
             store = self._store(files[legacy["store"]]) if legacy["table"] == "tasks" else None
             flow_state = _flow_state(item.fields["source_status"], holders)
             is_from_mesh = store is not None and ident.startswith(MESH_ROW_PREFIX)
-            if is_from_mesh or holders == [HOLDER]:
+            outcome = reported if flow_state == "ended" and holders != [HOLDER] else None
+            if is_from_mesh or holders == [HOLDER] or _has_note(legacy["row"]):
                 # The mesh has this result already.
                 dropped.add(results.get(item.id, ""))
             if store is not None and is_from_mesh:
-                outcome = (
-                    _outcome(legacy["row"])
-                    if flow_state == "ended" and holders != [HOLDER]
-                    else None
-                )
                 node = ident.removeprefix(MESH_ROW_PREFIX)
                 snapshot.created_in_mesh[node] = Task(store, ident, flow_state, outcome)
                 dropped.add(item.id)
                 continue
             if store is not None:
-                snapshot.tasks[item.id] = Task(store, ident, flow_state)
+                snapshot.tasks[item.id] = Task(store, ident, flow_state, outcome)
             elif flow_state in {"free", "taken"}:
                 snapshot.unsynced.append(
                     f"{item.id}: left to Claude Flow's agents, because the bridge cannot stop "
@@ -130,7 +128,7 @@ class Source:
                 store = self._store(file)
                 if store is not None:
                     return store
-        return None
+        return next(filter(None, self._stores.values()), None)
 
     def _store(self, file: Path) -> Store | None:
         if file not in self._stores:
@@ -152,10 +150,19 @@ def _flow_state(source_status: str, holders: list[str]) -> FlowState:
     return "ended"
 
 
-def _outcome(row: dict[str, Any]) -> Outcome:
+def _result_text(row: dict[str, Any]) -> str:
     result = unpacked(first_value(row, "result", "error", "error_message"))
     message = first_value(result, "text", "error") if isinstance(result, dict) else result
-    return Outcome(STATUSES.get(state(row.get("status")), "completed"), text(message or result))
+    return text(message or result)
+
+
+def _has_note(row: dict[str, Any]) -> bool:
+    return _result_text(row).startswith(NOTE)
+
+
+def _outcome(row: dict[str, Any]) -> Outcome:
+    status = STATUSES.get(state(row.get("status")), "completed")
+    return Outcome(status, "" if _has_note(row) else _result_text(row))
 
 
 def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> None:

@@ -22,6 +22,8 @@ from mesh.core.errors import StorageError, Unavailable
 
 #: The name of the agent that holds the tasks reserved for the mesh.
 HOLDER: Final = "mesh"
+#: The start of a note that the bridge leaves in a task's result. It is not imported.
+NOTE: Final = "From the mesh: "
 #: How long to wait for another program's transaction.
 BUSY_S_MAX: Final = 10.0
 
@@ -62,6 +64,12 @@ class Store(Protocol):
         do it instead.
         """
 
+    def retake(self, id_: str) -> bool:
+        """Reserve a completed task for the mesh, where its result has yet to be approved."""
+
+    def leave_note(self, id_: str, text: str) -> None:
+        """Put *text* in place of a reserved task's result, for the agent that takes it next."""
+
     def release(self, ids: Sequence[str]) -> set[str]:
         """
         Let the Claude Flow orchestrator's agents take tasks again; return the ids changed.
@@ -92,11 +100,14 @@ class Store(Protocol):
 
 #: The columns that can name a task's holder, and whether each stores a list.
 _HOLDERS: Final = {
+    "claimed_by": False,
     "agent_id": False,
     "assigned_agents": True,
     "assigned_agent": False,
     "assigned_to": False,
 }
+#: Priorities in the table that has `task_id` and `claimed_by`, where 10 is the highest.
+_PRIORITY_NUMBERS: Final = {"critical": 10, "high": 8, "medium": 5, "low": 3}
 
 
 @define
@@ -117,10 +128,8 @@ class HiveDatabase:
         with store._writing() as database:
             rows = database.execute("PRAGMA table_info(tasks)").fetchall()
         store._columns = frozenset(row[1] for row in rows)
-        is_task_store = {"id", "status"} <= store._columns and bool(
-            _HOLDERS.keys() & store._columns
-        )
-        return store if is_task_store else None
+        has_holder = not store._columns.isdisjoint(_HOLDERS)
+        return store if has_holder and {store._id, "status"} <= store._columns else None
 
     @contextmanager
     def _writing(self) -> Iterator[sqlite3.Connection]:
@@ -150,6 +159,10 @@ class HiveDatabase:
             ) from error
 
     @property
+    def _id(self) -> str:
+        return "id" if "id" in self._columns else "task_id"
+
+    @property
     def _holder(self) -> str:
         return next(name for name in _HOLDERS if name in self._columns)
 
@@ -170,7 +183,7 @@ class HiveDatabase:
         existing = {name: value for name, value in values.items() if name in self._columns}
         # Column names come from this module; every value is a bound parameter.
         sets = ", ".join(f"{name} = ?" for name in existing)
-        condition = f"id = ? AND status = ?{f' AND {self._holder} = ?' if by_mesh else ''}"
+        condition = f"{self._id} = ? AND status = ?{f' AND {self._holder} = ?' if by_mesh else ''}"
         statement = f"UPDATE tasks SET {sets} WHERE {condition}"  # noqa: S608 - see above
         holder = [self._held_by(HOLDER)] if by_mesh else []
         with self._writing() as database:
@@ -188,6 +201,23 @@ class HiveDatabase:
         times = dict.fromkeys(("started_at", "assigned_at"), _sql_now())
         return self._change(ids, expected="pending", by_mesh=False, values={**reserved, **times})
 
+    def retake(self, id_: str) -> bool:
+        values = {
+            "status": "in_progress",
+            self._holder: self._held_by(HOLDER),
+            "completed_at": None,
+        }
+        return bool(self._change([id_], expected="completed", by_mesh=False, values=values))
+
+    def leave_note(self, id_: str, text: str) -> None:
+        if column := next((name for name in ("result", "error") if name in self._columns), None):
+            values: dict[str, object] = {column: self._encoded(column, text)}
+            self._change([id_], expected="in_progress", by_mesh=True, values=values)
+
+    def _encoded(self, column: str, text: str) -> str:
+        is_json = column == "result" and "require_consensus" in self._columns
+        return json.dumps({"text": text}) if is_json else text
+
     def release(self, ids: Sequence[str]) -> set[str]:
         free = {"status": "pending", self._holder: self._held_by(None), "started_at": None}
         return self._change(ids, expected="in_progress", by_mesh=True, values=free)
@@ -204,19 +234,18 @@ class HiveDatabase:
         values: dict[str, object] = {"status": status, "completed_at": _sql_now()}
         reasons = {"error", "error_message"} & self._columns
         names = ["result"] if is_done or not reasons else [*reasons]
-        is_json = "require_consensus" in self._columns and "result" in names
-        result = json.dumps({"text": outcome.text}) if is_json else outcome.text
-        values |= dict.fromkeys(names, result) | ({"progress": 100} if is_done else {})
+        values |= {name: self._encoded(name, outcome.text) for name in names}
+        values |= {"progress": 100} if is_done else {}
         return bool(self._change([id_], expected="in_progress", by_mesh=True, values=values))
 
     def add(self, task: NewTask) -> None:
         values: dict[str, object] = {
-            "id": task.id,
+            self._id: task.id,
             "name": task.title,
             "description": f"{task.title}\n{task.description}".strip(),
             "status": "in_progress",
-            # A numeric priority would make Claude Flow's `resume` fail.
-            "priority": task.priority,
+            # A numeric priority would make the `resume` of Claude Flow's releases fail.
+            "priority": task.priority if self._id == "id" else _PRIORITY_NUMBERS[task.priority],
             self._holder: self._held_by(HOLDER),
         }
         existing = {name: value for name, value in values.items() if name in self._columns}
@@ -292,6 +321,17 @@ class TaskStore:
         reserved = {"status": "in_progress", "assignedTo": [HOLDER], "startedAt": _iso_now()}
         return self._change_tasks(ids, expected="pending", by_mesh=False, **reserved)
 
+    def retake(self, id_: str) -> bool:
+        values: dict[str, Any] = {
+            "status": "in_progress",
+            "assignedTo": [HOLDER],
+            "completedAt": None,
+        }
+        return bool(self._change_tasks([id_], expected="completed", by_mesh=False, **values))
+
+    def leave_note(self, id_: str, text: str) -> None:
+        self._change_tasks([id_], expected="in_progress", by_mesh=True, result={"text": text})
+
     def release(self, ids: Sequence[str]) -> set[str]:
         free: dict[str, Any] = {"status": "pending", "assignedTo": [], "startedAt": None}
         return self._change_tasks(ids, expected="in_progress", by_mesh=True, **free)
@@ -339,6 +379,6 @@ def open_store(path: Path) -> Store | None:
 
     Return None if it is not a file from which Claude Flow's agents take tasks.
     """
-    if path.suffix == ".db":
+    if path.suffix in {".db", ".sqlite", ".sqlite3"}:
         return HiveDatabase.open(path)
     return TaskStore(path) if path.parts[-2:] == ("tasks", "store.json") else None

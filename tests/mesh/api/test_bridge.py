@@ -312,3 +312,92 @@ async def test_task_claimed_during_bridge_startup_is_not_offered_externally(
         monkeypatch.setattr(Session, "list", claim_first)
         await setup.step(0)
         assert [agent for _, agent, _ in setup.rows().values()] == ["mesh"]
+
+
+async def test_tasks_that_wait_in_the_mesh_are_not_offered_again(tmp_path: Path) -> None:
+    async with bridge_setup(tmp_path) as setup:
+        await setup.step(100)
+        mesh, (landing, review, asked, returned) = setup.mesh, await setup.mesh.ready()
+        await mesh.ask("gate_add", name="read", human=True, on=review.id)
+        for task in (landing, review, asked, returned):
+            await mesh.ask("claim", node=task.id)
+        for task in (landing, returned):
+            await mesh.ask("change_begin", node=task.id, target="main")
+        for task in (landing, review):
+            await mesh.ask("done", node=task.id, commit="c" * 40)
+        await mesh.ask_question(asked, "Which?")
+        await mesh.release(returned)
+        for share in (100, 0):
+            await setup.step(share)
+            stages = [
+                (await mesh.show(task))["stage"] for task in (landing, review, asked, returned)
+            ]
+            assert stages == ["landing", "review", "needs_answer", "ready"]
+            assert {row[:2] for row in setup.rows().values()} == {("in_progress", "mesh")}
+        await mesh.answer(asked, "The first.")
+        await setup.step()
+        assert setup.rows()[asked.title.removeprefix("Task ")] == (
+            "pending",
+            None,
+            "From the mesh: Which? Answer: The first.",
+        )
+        assert setup.messages == []
+
+
+@pytest.mark.parametrize("is_from_mesh", [False, True])
+async def test_claude_flows_result_is_reviewed_before_it_counts_on_either_side(
+    tmp_path: Path, is_from_mesh: bool
+) -> None:
+    async with bridge_setup(tmp_path, int(not is_from_mesh)) as setup:
+        mesh = setup.mesh
+        await mesh.ask("gate_add", name="read", human=True)
+        await setup.step(0)
+        if is_from_mesh:
+            await mesh.create("New", under=(await mesh.list(kind="folder"))[0])
+            await setup.step()
+        (task,) = await mesh.list(kind="task")
+
+        async def finish(result: str) -> None:
+            setup.write(
+                f"UPDATE tasks SET status = 'completed', agent_id = 'w', result = '{result}'"
+            )
+            for _ in range(2):
+                await setup.step()
+                assert [item["result"] for item in await mesh.ask("review")] == [result]
+                assert [row[:2] for row in setup.rows().values()] == [("in_progress", "mesh")]
+
+        await finish("first")
+        await mesh.ask("review", node=task.id, reject="too short")
+        with trio.fail_after(30):
+            while not await mesh.ready():  # noqa: ASYNC110 - the end of a backoff raises no event
+                await trio.sleep(0.1)
+        await setup.step()
+        [(status, _, note)] = setup.rows().values()
+        assert status == "pending" and "too short" in note
+        await finish("second")
+        await mesh.ask("review", node=task.id, approve=True)
+        for _ in range(2):
+            await setup.step()
+            assert list(setup.rows().values()) == [("completed", "mesh", "second")]
+            assert (await mesh.show(task))["stage"] == "done"
+        assert setup.messages == []
+
+
+async def test_the_table_with_task_id_and_claimed_by_is_shared(tmp_path: Path) -> None:
+    async with bridge_setup(tmp_path, 0) as setup:
+        setup.write("DROP TABLE tasks")
+        setup.write(
+            "CREATE TABLE tasks (task_id TEXT PRIMARY KEY, description TEXT, status TEXT,"
+            " claimed_by TEXT, priority INTEGER, result TEXT)"
+        )
+        setup.write("INSERT INTO tasks VALUES ('T1', 'Cut stone', 'pending', NULL, 5, NULL)")
+        await setup.step(100)
+        (task,) = await setup.mesh.ready()
+        await setup.mesh.done(task, result="blocks")
+        new = await setup.mesh.create("Carry", under=task["parent"], priority=0)
+        await setup.step(0)
+        with closing(sqlite3.connect(setup.project / ".hive-mind/hive.db")) as database:
+            assert database.execute("SELECT * FROM tasks").fetchall() == [
+                ("T1", "Cut stone", "completed", "mesh", 5, "blocks"),
+                (f"mesh-{new.id}", "Carry", "pending", None, 10, None),
+            ]
