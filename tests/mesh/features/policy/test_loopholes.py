@@ -75,23 +75,25 @@ async def test_an_agent_without_approve_cannot_rerun_an_unknown_outcome(tmp_path
         anna = mesh.anna
         await anna.do("voters_add", who="anna")
         task = await anna.new("Deploy", exclusive=True)
-        await anna.do("agent_register", "ada", role="worker")
-        await anna.do("claim", "runner", node=task)
+        ben = await mesh.join("ben", role="worker")
+        await ben.do("claim", "runner", node=task)
         with pytest.raises(Denied):
-            await anna.do("release", "ada", node=task, force=True)
-        await anna.do("ask", "runner", node=task, text=UNKNOWN_OUTCOME)
-        await anna.do("ask", "ada", node=task, text="May I?")
+            await ben.do("release", "ada", node=task, force=True)
+        await ben.do("ask", "runner", node=task, text=UNKNOWN_OUTCOME)
+        await ben.do("ask", "ada", node=task, text="May I?")
         for operation, arguments in (
             ("answer", {"text": "go"}),
             ("reopen", {}),
             ("update", {"set": {"status": "in_progress"}}),
         ):
             with pytest.raises(Denied):
-                await anna.do(operation, "ada", node=task, **arguments)
+                await ben.do(operation, "ada", node=task, **arguments)
+        await mesh.agree(anna, ben)
         await anna.do("answer", node=task, text="Nothing was deployed.")
-        await anna.do("claim", "runner", node=task)
-        await anna.do("ask", "runner", node=task, text="Which region?")
-        await anna.do("answer", "ada", node=task, text="The first.")
+        await mesh.agree(anna, ben)
+        await ben.do("claim", "runner", node=task)
+        await ben.do("ask", "runner", node=task, text="Which region?")
+        await ben.do("answer", "ada", node=task, text="The first.")
 
 
 @pytest.mark.parametrize("pattern", ["ada.b", "ada*"])
