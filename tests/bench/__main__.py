@@ -36,6 +36,7 @@ BENCHMARKS = (
     "workers",
     "backends",
     "landing",
+    "merge_queue",
     "imports",
 )
 #: Benchmarks that have their own plot, and the label of its horizontal axis.
