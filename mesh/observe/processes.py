@@ -198,17 +198,32 @@ def _inspect_by_psutil(pid: int) -> ProcessInfo | None:
 
     psutil = _psutil()
     try:
-        facts = psutil.Process(pid).as_dict(("create_time", "ppid", "cmdline", "status"))
+        process = psutil.Process(pid)
+        facts = process.as_dict(("ppid", "cmdline", "status"))
+        created_s = _unadjusted_create_time(process)
     except psutil.Error:
         return None
-    if facts["create_time"] is None:
-        return None
+    if created_s is None:
+        return _inspect_by_ps(pid)
     # The same text as `ps` prints in UTC, so that both sources agree.
-    started = _start_time(time.asctime(time.gmtime(facts["create_time"])).split())
+    started = _start_time(time.asctime(time.gmtime(created_s)).split())
     is_zombie = facts["status"] == psutil.STATUS_ZOMBIE
     return ProcessInfo(
         Process(pid, started), facts["ppid"] or 0, tuple(facts["cmdline"] or ()), is_zombie
     )
+
+
+def _unadjusted_create_time(process: Any) -> float | None:
+    """
+    Return the start time that the kernel recorded, or None if this psutil does not offer it.
+
+    The public `create_time` adds each clock correction since the caller imported psutil, so two
+    callers would disagree about one process.
+    """
+    try:
+        return float(process._proc.create_time(monotonic=True))  # noqa: SLF001
+    except (AttributeError, TypeError):
+        return None
 
 
 def _rows_by_psutil() -> Iterator[tuple[int, int, str]]:
