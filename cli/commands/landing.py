@@ -17,6 +17,7 @@ from cli.parsing.options import command
 from cli.worker.appointment import appoint_lander
 from cli.worker.git_options import git_options
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
+from cli.worker.start_up import keep_awake_option, start_lander
 from mesh.core.errors import (
     Conflict,
     LocalError,
@@ -43,6 +44,7 @@ POLL_S: Final = 1.0
 @command("land")
 @click.argument("branch")
 @git_options
+@keep_awake_option
 @sandbox_options
 @click.option(
     "--watch/--until-empty",
@@ -97,6 +99,7 @@ def land(
     with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         lander.queue(connection)  # Report a mistake in an option before taking the role.
+        start_lander(connection, lander, watch=watch)
         holder = None
         if isinstance(lander.remote, BundleRemote):
             holder = _assume_role(app, connection, lander.remote, take_over=take_over)

@@ -21,6 +21,7 @@ from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.git_options import git_options
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
+from cli.worker.start_up import keep_awake_option, start_worker
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -71,6 +72,7 @@ _REPEAT_S: Final = 1.0
     help="Merge finished work into BRANCH and push it. Implies --worktree.",
 )
 @git_options
+@keep_awake_option
 @agent_options
 @sandbox_options
 @click.option(
@@ -134,6 +136,7 @@ def work(
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
     toolkit = sandbox.equip(Toolkit(driver, workspace, environment), words)
     worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing)
+    start_worker(worker)
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})
     return _run(app, worker, jobs)

@@ -550,6 +550,11 @@ class LandingHoldArgs(TypedDict):
     patch: str | None
 
 
+class LandingLastArgs(TypedDict):
+    repository: str | None
+    branch: str
+
+
 class LandingQueueArgs(TypedDict):
     branch: str
     repository: str | None

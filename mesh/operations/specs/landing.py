@@ -228,6 +228,14 @@ _STEPS: Final = (
         answer="`code, message, hint, needs_person, since, by`",
     ),
     _read(
+        "landing_last",
+        "last_landing:show",
+        "Show the commit of the latest landing on a target on a git server.",
+        "`commit`",
+        _REPOSITORY,
+        _BRANCH,
+    ),
+    _read(
         "landing_target",
         "target_state:show",
         "Show whether a target fails its check, and which landers have paused.",

@@ -9,7 +9,7 @@ further one what was added since the one before. Every clone mirrors the tip as 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -17,11 +17,13 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError, Unavailable
+from mesh.worker.git.pre_push import PrePush
 from mesh.worker.git.process import MECHANICAL, is_commit_id
-from mesh.worker.git.remote import VIA_MESH
+from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, ChangeRefused, NoLander
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
+from mesh.worknode.files import FILE_BYTES_MAX
 
 if TYPE_CHECKING:
     from mesh.features.files.views import FileView
@@ -40,6 +42,7 @@ class BundleRemote:
 
     repository: Repository
     branch: str
+    hook: PrePush
     via: str = field(default=VIA_MESH, init=False)
     _identity: str = field(init=False)
 
@@ -70,9 +73,15 @@ class BundleRemote:
             return segments[-1]["commit"]
 
     def known_tip(self) -> str:
-        names = (self.mirror, f"refs/heads/{self.branch}")
-        return (
-            next(filter(None, map(self.repository.resolve, names)), None) or self.repository.head()
+        if tip := self.repository.resolve(self.mirror):
+            return tip
+        # Until a lander has published the branch, a git server's copy is the only public one.
+        for pattern in (DEFAULT_REMOTE, "*"):
+            for tip in self.repository.references(f"refs/remotes/{pattern}/{self.branch}").values():
+                return tip
+        raise NoLander(
+            f"no lander has published {self.branch} in the mesh yet",
+            hint=f"on one machine, run: mesh land {self.branch} --via mesh",
         )
 
     def push(
@@ -82,8 +91,10 @@ class BundleRemote:
         *,
         onto: str,
         worktree: Worktree | None = None,  # noqa: ARG002 - the interface
-        task: str | None = None,  # noqa: ARG002
+        task: str | None = None,
     ) -> bool:
+        if task is not None:
+            self._require_no_lfs(onto, commit)
         role = self.role(client)
         segments = role["segments"]
         if not role["is_mine"]:
@@ -99,11 +110,10 @@ class BundleRemote:
         added = self._attach(client, role["folder"], commit, kept[-1]["commit"], pin=True)
         advance = {"onto": onto, "commit": commit, "file": added, "keep": len(kept)}
         if not client.call("lander_advance", {**self.target, **advance})["advanced"]:
+            self._delete(client, {added} - {s["file"] for s in self.role(client)["segments"]})
             return False
         self.repository.set_reference(self.mirror, commit)
-        for replaced in segments[len(kept) :]:
-            with suppress(MeshError):
-                client.call("file_delete", {"file": replaced["file"]})
+        self._delete(client, {replaced["file"] for replaced in segments[len(kept) :]})
         return True
 
     def assume_role(self, client: Client, *, take_over: bool) -> RoleView:
@@ -119,7 +129,9 @@ class BundleRemote:
             return role
         with suppress(Unavailable):
             self.fetch(client)
-        tip, file = self.known_tip(), None
+        # This is the one place where a user's own branch is published.
+        known = map(self.repository.resolve, (self.mirror, f"refs/heads/{self.branch}"))
+        tip, file = next(filter(None, known), None) or self.repository.head(), None
         try:
             file = self._attach(client, role["folder"], tip, None, pin=True)
         except MeshError as error:
@@ -172,23 +184,36 @@ class BundleRemote:
             return self._unbundle(client, file, commit)
         return False
 
-    def publish(self, client: Client, task: str, branch: str, commit: str) -> None:
+    def publish(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
+        self._require_no_lfs(self.known_tip(), commit)
+        self._publish(client, task, commit, {})
+
+    def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
+        if refusal := self.hook.for_checkpoints().refusal(commit, branch, self.known_tip()):
+            raise ChangeRefused(refusal)
+        is_committed = self.repository.resolve(f"refs/heads/{branch}") == commit
+        self._publish(client, task, commit, {} if is_committed else {"snapshot": "yes"})
+
+    def _publish(self, client: Client, task: str, commit: str, meta: Mapping[str, str]) -> None:
         base = self.repository.resolve(self.mirror)
         if base is not None and self.repository.contains(base, commit):
             return
-        is_snapshot = self.repository.resolve(f"refs/heads/{branch}") != commit
-        earlier = [
+        earlier = {
             bundle["id"] for bundle in self._bundles(client, task) if bundle["meta"].get("snapshot")
-        ]
-        file = self._attach(
-            client, task, commit, base, meta={"snapshot": "yes"} if is_snapshot else {}
-        )
-        for replaced in set(earlier) - {file}:
-            with suppress(MeshError):
-                client.call("file_delete", {"file": replaced})
+        }
+        self._delete(client, earlier - {self._attach(client, task, commit, base, meta=meta)})
 
-    def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
-        self.publish(client, task, branch, commit)
+    def _require_no_lfs(self, tip: str, commit: str) -> None:
+        if uses_lfs(self.repository, commit) and not uses_lfs(self.repository, tip):
+            raise ChangeRefused(
+                "the task's commits use Git LFS, whose files cannot travel with --via mesh",
+                hint="commit the files themselves, and remove `filter=lfs` from .gitattributes",
+            )
+
+    def _delete(self, client: Client, files: Iterable[str | None]) -> None:
+        for file in filter(None, files):
+            with suppress(MeshError):
+                client.call("file_delete", {"file": file})
 
     def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:
         """
@@ -230,6 +255,12 @@ class BundleRemote:
                     )
                 finally:
                     git.run(*MECHANICAL, "update-ref", "-d", reference)
+            if base is not None and (size := path.stat().st_size) > FILE_BYTES_MAX:
+                raise ChangeRefused(
+                    f"the new commits take {size:,} bytes, and --via mesh carries at most "
+                    f"{FILE_BYTES_MAX:,} at once",
+                    hint="remove the large files from every commit",
+                )
             details = [["tip", commit], ["base", base or ""], *map(list, (meta or {}).items())]
             arguments = {"files": [str(path)], "role": _ROLE, "meta": details, "pin": pin}
             attached = client.call_once(
@@ -257,6 +288,12 @@ class BundleRemote:
             options = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
             fetched = self.repository.git.succeeds("fetch", *options, path, _reference(commit))
         return fetched and self.repository.has(commit)
+
+
+def uses_lfs(repository: Repository, commit: str) -> bool:
+    """Whether *commit* stores any path in Git LFS. Bundles hold only the pointers."""
+    search = ("grep", "-qE", "^[^#]*[[:space:]]filter=lfs", commit)
+    return repository.git.succeeds(*search, "--", ":(glob)**/.gitattributes")
 
 
 def _reference(commit: str) -> str:

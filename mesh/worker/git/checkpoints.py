@@ -2,11 +2,21 @@
 
 from __future__ import annotations
 
+import time
+from typing import Final
+
 from attrs import define
 
-from mesh.worker.git.remote import Remote
+from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.protocols import Client
+
+#: The pause after an attempt's first push of a checkpoint, and its limit as it doubles. GitHub
+#: recommends at most six pushes a minute to a repository, which the limit allows 30 agents.
+PAUSE_S: Final = 60.0
+PAUSE_S_MAX: Final = 300.0
+#: A pause is also this many times what the checkpoint took, as with a slow hook or network.
+COST_FACTOR: Final = 5
 
 
 @define
@@ -15,15 +25,25 @@ class Checkpoints:
 
     #: The branch's tip and the tree at the last checkpoint.
     _saved: tuple[str | None, str] | None = None
+    _pause_s: float = 0.0
+    _due_s: float = 0.0
 
     def publish(
         self, remote: Remote, client: Client, task: str, branch: TaskBranch, base: str
     ) -> str | None:
         """Publish a snapshot of the worktree if one is due, and return it."""
+        began_s = time.monotonic()
+        if began_s < self._due_s:
+            return None
         commit = branch.snapshot()
         state = (branch.tip(), branch.repository.git("rev-parse", f"{commit}^{{tree}}"))
         if state == self._saved or commit == base:
             return None
-        remote.checkpoint(client, task, branch.name, commit)
+        try:
+            remote.checkpoint(client, task, branch.name, commit)
+        finally:
+            if remote.via != VIA_MESH:
+                self._pause_s = min(PAUSE_S_MAX, max(PAUSE_S, 2 * self._pause_s))
+            self._due_s = began_s + max(self._pause_s, COST_FACTOR * (time.monotonic() - began_s))
         self._saved = state
         return commit

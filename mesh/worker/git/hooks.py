@@ -59,7 +59,7 @@ def install(repository: Repository, mesh: str, check: Sequence[str]) -> Path:
     Raises:
         UsageError: There is neither a check nor an existing hook.
     """
-    previous = _previous_folder(repository)
+    previous = previous_folder(repository)
     folder = repository.top / previous
     if not check and not any(_is_foreign(folder / f"pre-commit{end}") for end in ("", RENAMED)):
         raise UsageError(
@@ -94,7 +94,7 @@ def remove(repository: Repository) -> Path:
             git("config", "--local", "--unset", "core.hooksPath")
     git.run("config", "--local", "--unset", _PREVIOUS)
     shutil.rmtree(overlay, ignore_errors=True)
-    folder = repository.top / _previous_folder(repository)
+    folder = repository.top / previous_folder(repository)
     for event in EVENTS:
         for hook in (folder / event, folder / f"{event}{_CHAINED}"):
             if _is_ours(hook):
@@ -109,7 +109,7 @@ def _is_redirected(repository: Repository) -> bool:
     return bool(repository.setting(_PREVIOUS)) and local.endswith("/mesh/hooks\n")
 
 
-def _previous_folder(repository: Repository) -> str:
+def previous_folder(repository: Repository) -> str:
     """
     Return the git hooks directory that was in effect before our hooks were installed.
 

@@ -22,9 +22,12 @@ from mesh.worker.process import REDIRECTING
 GIT: Final = shutil.which("git") or "git"
 #: Time limit for a command that may use the network.
 NETWORK_S_MAX: Final = 120.0
-#: Options for mechanical steps, whose outcome must not depend on the user's hooks and settings.
+#: The oldest git that has every option used in this package.
+VERSION_MIN: Final = "2.31"
+#: Even a fetch runs a hook (`reference-transaction`), and would do so in the user's checkout.
+_NO_HOOKS: Final = ("-c", "core.hooksPath=/dev/null")
+#: Options for mechanical steps, whose outcome must not depend on the user's settings.
 MECHANICAL: Final = (
-    *("-c", "core.hooksPath=/dev/null"),
     *("-c", "rerere.enabled=false"),
     *("-c", "submodule.recurse=false"),
     *("-c", "maintenance.auto=false"),
@@ -59,7 +62,7 @@ class Result:
 
 @frozen
 class Git:
-    """Runs git in one folder, without prompts and with messages in English."""
+    """Runs git in one folder, without prompts or hooks, and with messages in English."""
 
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)
@@ -77,6 +80,15 @@ class Git:
             name = next(word for word in arguments if word != "-c" and "=" not in word)
             raise GitError(f"git {name} failed in {self.folder}: {result.reason}")
         return result.output.removesuffix("\n")
+
+    def require_version(self) -> None:
+        """Raise Precondition if git is too old. An unknown form of version passes."""
+        found = re.search(r"(\d+)\.(\d+)\S*", self.run("version").output)
+        if found and [*map(int, found.groups())] < [*map(int, VERSION_MIN.split("."))]:
+            raise Precondition(
+                f"{GIT} is version {found[0]}, and this command needs {VERSION_MIN} or later",
+                hint="install a newer git, and put it first on PATH",
+            )
 
     def succeeds(self, *arguments: str) -> bool:
         return self.run(*arguments).code == 0
@@ -106,10 +118,11 @@ class Git:
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         # Git finishes its step if the worker is killed: killing it too would leave lock files.
         inherited.pop(WORKER_MARKER, None)
+        options = () if arguments[0] == "config" else _NO_HOOKS
         environment = {**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment}
         rules = confinement.current() if self.is_worktree else confinement.UNCONFINED
         with rules.git_cell(self.folder, arguments) as cell:
-            command = cell.command((GIT, "-C", str(self.folder), *arguments), environment)
+            command = cell.command((GIT, "-C", str(self.folder), *options, *arguments), environment)
             result = self._run(*command, stdin, timeout_s)
         return evolve(result, errors="\n".join((*cell.refusals(), result.errors)))
 
@@ -127,7 +140,9 @@ class Git:
                 start_new_session=True,
             )
         except FileNotFoundError:
-            raise LocalError("git is not installed", hint="install git 2.31 or later") from None
+            raise LocalError(
+                "git is not installed", hint=f"install git {VERSION_MIN} or later"
+            ) from None
         with process:
             try:
                 output, errors = process.communicate(os.fsencode(stdin), timeout_s)

@@ -2,42 +2,106 @@
 
 from __future__ import annotations
 
+import time
 from contextlib import suppress
 from typing import Final
 
-from attrs import define
+from attrs import define, field
 
 from mesh.core.errors import MeshError
-from mesh.worker.git.remote import Remote
+from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
 from mesh.worker.git.task_branch import ID_CHARACTERS
 from mesh.worker.protocols import Client
 
 #: `UNPUBLISHED/VIA/BRANCH` is a commit that still has to be published.
 UNPUBLISHED: Final = "refs/mesh/unpublished"
+#: The pause after a failure. It doubles up to a limit, which is higher if a person must act.
+RETRY_S: Final = 2.0
+OFFLINE_RETRY_S_MAX: Final = 30.0
+RETRY_S_MAX: Final = 300.0
+#: The stages in which a task has a delivery, and those in which nobody needs its commits.
+_DELIVERED: Final = ("review", "landing")
+_ENDED: Final = ("done", "cancelled")
 
 
 def publish(remote: Remote, client: Client, task: str, branch: str, commit: str) -> None:
     """Publish a task's *commit*. If that fails, leave it to `Publisher` and raise the error."""
+    reference = f"{UNPUBLISHED}/{remote.via}/{branch}"
     try:
         remote.publish(client, task, branch, commit)
     except MeshError:
-        remote.repository.set_reference(f"{UNPUBLISHED}/{remote.via}/{branch}", commit)
+        remote.repository.set_reference(reference, commit)
         raise
+    remote.repository.git("update-ref", "-d", reference)
+
+
+@define
+class _Retry:
+    """When to try a commit again; *told* is the code of the wait that its task shows."""
+
+    pause_s: float = 0.0
+    due_s: float = 0.0
+    told: str | None = None
 
 
 @define
 class Publisher:
-    """Publishes the commits of this clone that could not be published earlier."""
+    """
+    Publishes the commits of this clone that could not be published earlier.
+
+    A delivery whose commits are refused is returned. Any other obstacle becomes its wait.
+    """
 
     remote: Remote
+    _retries: dict[str, _Retry] = field(factory=dict)
 
     def step(self, client: Client) -> None:
-        remote, repository = self.remote, self.remote.repository
-        folder = f"{UNPUBLISHED}/{remote.via}/"
-        for reference, commit in repository.references(folder).items():
+        repository, folder = self.remote.repository, f"{UNPUBLISHED}/{self.remote.via}/"
+        pending = repository.references(folder)
+        self._retries = {commit: self._retries.get(commit, _Retry()) for commit in pending.values()}
+        for reference, commit in pending.items():
             branch = reference.removeprefix(folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            with suppress(MeshError), repository.lock(task, wait=False):
-                if not repository.contains(remote.fetch(client), commit):
-                    remote.publish(client, task, branch, commit)
-                repository.git("update-ref", "-d", reference, commit)
+            if time.monotonic() >= self._retries[commit].due_s:
+                with suppress(MeshError), repository.lock(task, wait=False):
+                    if self._settle(client, task, branch, commit):
+                        repository.git("update-ref", "-d", reference, commit)
+
+    def _settle(self, client: Client, task: str, branch: str, commit: str) -> bool:
+        """Try to publish *commit*, or else say why not; return whether nothing is left to do."""
+        stage, retry = client.call("show", {"node": task})["stage"], self._retries[commit]
+        if stage in _ENDED:
+            return True
+        if stage == "running":
+            return False  # The delivery is on its way, or a later attempt will replace the commit.
+        try:
+            # While the server is unreachable, this spares running the pre-push hook.
+            with suppress(TargetVanished):
+                self.remote.fetch(client)
+            self.remote.publish(client, task, branch, commit)
+        except MeshError as error:
+            limit_s = OFFLINE_RETRY_S_MAX if error.retryable else RETRY_S_MAX
+            retry.pause_s = min(limit_s, max(RETRY_S, 2 * retry.pause_s))
+            retry.due_s = time.monotonic() + retry.pause_s
+            return self._report(client, task, commit, stage, error)
+        if retry.told is not None:
+            with suppress(MeshError):
+                client.call("landing_wait", {"node": task})
+        return True
+
+    def _report(self, client: Client, task: str, commit: str, stage: str, error: MeshError) -> bool:
+        """Put *error* on the task if *commit* is its delivery; return whether to give up."""
+        retry, is_refused = self._retries[commit], isinstance(error, ChangeRefused)
+        if retry.told == error.code and not is_refused:
+            return False
+        if stage not in _DELIVERED or client.call("diff", {"node": task})["commit"] != commit:
+            return is_refused and stage in {"waiting", "ready", "failed"}
+        if is_refused and stage == "landing":
+            refusal = {"commit": commit, "reason": error.message, "cause": "refused"}
+            client.call("landing_reject", {"node": task, **refusal})
+            client.echo(f"returned {task}  {error.message.splitlines()[0]}")
+            return True
+        wait = {"code": error.code, "message": error.message, "hint": error.hint}
+        client.call("landing_wait", {"node": task, **wait, "needs_person": not error.retryable})
+        retry.told = error.code
+        return False

@@ -34,6 +34,13 @@ class TargetVanished(Unavailable):
     retryable = False
 
 
+class NoLander(Unavailable):
+    """With `--via mesh`, no lander has published the target, so there is nothing to start from."""
+
+    code = "no_lander"
+    retryable = False
+
+
 class TargetRefused(Denied):
     """The server or the pre-push hook refuses only the target, or a push without the change too."""
 
@@ -73,7 +80,8 @@ class Remote(Protocol):
         """
         Return the target branch's tip as of the last fetch, without using the network.
 
-        If the branch does not exist yet, this is the commit at which it will start.
+        If the branch does not exist yet, this is the commit at which it will start. It is never
+        one that only this clone has; without any other, this raises `Unavailable`.
         """
 
     def obtain(self, client: Client, task: str, commit: str) -> bool:

@@ -5,17 +5,19 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from attrs import frozen
 
 from mesh.core.errors import Precondition, Unavailable
-from mesh.worker.git.process import MECHANICAL, Git, GitError, is_commit_id
+from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
 WORKTREES: Final = ".worktrees"
+#: Time limit for a signature. A key that asks for a passphrase or a touch would wait for ever.
+SIGNING_S_MAX: Final = 30.0
 #: The author of mechanical commits where git has no identity configured.
 _IDENTITY: Final = {
     f"GIT_{role}_{key}": value
@@ -48,6 +50,8 @@ class Repository:
         found = Git(folder).run(
             "rev-parse", "--path-format=absolute", "--show-toplevel", "--git-common-dir"
         )
+        if found.output.startswith("--path-format"):
+            Git(folder).require_version()  # An older git prints the option back.
         if found.code:
             raise Precondition(
                 f"cannot use {folder} as a git repository: {found.reason}",
@@ -143,12 +147,16 @@ class Repository:
     def commit_tree(self, tree: str, parents: list[str], message: str) -> str:
         """Create a commit without running hooks, signed if the user signs commits and git can."""
         arguments = ("commit-tree", tree, *(word for parent in parents for word in ("-p", parent)))
-        if self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true":
-            try:
-                return self.git(*arguments, "-S", stdin=message)
-            except GitError:
-                pass  # A locked key must not cost the work.
+        if self.signs_commits():
+            # A locked key must not cost the work.
+            with suppress(Unavailable):
+                signed = self.git.run(*arguments, "-S", stdin=message, timeout_s=SIGNING_S_MAX)
+                if signed.code == 0:
+                    return signed.output.strip()
         return self.git(*arguments, stdin=message)
+
+    def signs_commits(self) -> bool:
+        return self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true"
 
     # -- worktrees and locks ---------------------------------------------------------------------
 

@@ -2,12 +2,22 @@
 
 from __future__ import annotations
 
-from attrs import define
+import math
+import time
+from contextlib import suppress
+from typing import Final
+
+from attrs import define, evolve
 
 from mesh.core.errors import Conflict
 from mesh.worker.git.bundles import BundleRemote
+from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.process import MECHANICAL
+from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Client
+
+#: How often a local branch that could not be synced is tried again.
+RETRY_S: Final = 10.0
 
 
 @define
@@ -22,7 +32,11 @@ class RoleHolder:
 
     remote: BundleRemote
     _audited: int | None = None
+    #: The local and the shared tip at the last sync, and when to repeat it although neither moved.
     _synced: tuple[str | None, str] | None = None
+    _retry_at_s: float = math.inf
+    _said: str = ""
+    _unmergeable: tuple[str, str] | None = None
 
     def maintain(self, client: Client) -> None:
         """
@@ -30,7 +44,7 @@ class RoleHolder:
 
         Only one machine may merge tasks into the branch. If this one replaced a machine that was
         still running, that machine's later merges are missing and must be redone. This is called
-        between passes over the merge queue.
+        about once a second, also while a check runs.
 
         Raises:
             Conflict: Another machine has taken over merging into the branch.
@@ -46,10 +60,16 @@ class RoleHolder:
                 ),
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
-        if self._synced != (local, role["segments"][-1]["commit"]):
+        is_due = time.monotonic() >= self._retry_at_s
+        if is_due or self._synced != (local, role["segments"][-1]["commit"]):
             tip = remote.fetch(client)
-            self._sync_branch(client, local, tip)
-            self._synced = (local, tip)
+            self._synced, self._retry_at_s = (local, tip), time.monotonic() + RETRY_S
+            obstacle = self._sync_branch(client, local, tip)
+            if obstacle is None:
+                self._retry_at_s = math.inf
+            elif obstacle != self._said:
+                client.echo(obstacle)
+            self._said = obstacle or ""
         if self._audited != role["superseded_writes"]:
             self._audit(client)
             self._audited = role["superseded_writes"]
@@ -70,29 +90,76 @@ class RoleHolder:
                 client.call("landing_reopen", {"node": landing["id"], "commit": landing["commit"]})
                 client.echo(f"reopened {landing['short']}  it was landed after the handover")
 
-    def _sync_branch(self, client: Client, local: str | None, tip: str) -> None:
+    def _sync_branch(self, client: Client, local: str | None, tip: str) -> str | None:
         """
-        Fast-forward the local git branch to *tip*, the head of its copy in the mesh.
+        Publish the commits of the local branch that *tip* lacks, or else fast-forward it to *tip*.
 
-        If the local branch is ahead instead, its new commits are published to the other machines.
+        Return what prevents that, for the user. Tasks land in any case.
         """
         repository, branch = self.remote.repository, self.remote.branch
         if local == tip:
-            return
-        if local is not None and repository.contains(local, tip):
-            if self.remote.push(client, local, onto=tip):
-                client.echo(f"published {local[:12]}, which was committed to {branch} here")
-            return
-        checkout = repository.checkout_of(branch)
-        if local is not None and not repository.contains(tip, local):
-            client.echo(f"the local {branch} has diverged; to publish it: git merge mesh/{branch}")
-        elif checkout is None:
-            repository.git(*MECHANICAL, "update-ref", f"refs/heads/{branch}", tip, local or "")
-        else:
-            git = repository.git.inside(checkout)
-            update = ("merge", "--quiet", "--ff-only", "--no-overwrite-ignore", tip)
-            if git("status", "--porcelain", "-uno") or not git.succeeds(*MECHANICAL, *update):
-                client.echo(
-                    f"{checkout} has uncommitted changes and was left alone; to update it: "
-                    f"git merge --ff-only mesh/{branch}"
-                )
+            return None
+        if local is None or repository.contains(tip, local):
+            return self._fast_forward(local, tip)
+        published = local if repository.contains(local, tip) else self._merge(local, tip)
+        if published is None:
+            return (
+                f"the local {branch} cannot be merged automatically and is not published; to "
+                f"publish it: git merge mesh/{branch}"
+            )
+        # If a landing came first, the next call merges it.
+        if self.remote.push(client, published, onto=tip):
+            client.echo(f"published {local[:12]}, which was committed to {branch} here")
+            return None if published == local else self._fast_forward(local, published)
+        return None
+
+    def _merge(self, local: str, tip: str) -> str | None:
+        """Return a merge of a person's commits into *tip*; None if the person must make it."""
+        repository = self.remote.repository
+        # Landings that a takeover dropped, or that a person rewrote, must not return unchecked.
+        has_landings = repository.git("rev-list", "-1", "--grep=^Mesh-Task: ", local, f"^{tip}")
+        if has_landings or self._unmergeable == (local, tip):
+            return None
+        with throwaway(repository, tip) as worktree:
+            options = ("--quiet", "--no-ff", "--no-commit", "--no-squash", "--no-verify-signatures")
+            if not worktree.git.succeeds(*MECHANICAL, "merge", *options, local):
+                self._unmergeable = (local, tip)
+                return None
+            tree = worktree.git("write-tree")
+        message = f"Merge commits made on the local {self.remote.branch}\n"
+        return repository.commit_tree(tree, [tip, local], message)
+
+    def _fast_forward(self, local: str | None, tip: str) -> str | None:
+        repository, branch = self.remote.repository, self.remote.branch
+        checkout, reference = repository.checkout_of(branch), f"refs/heads/{branch}"
+        if _is_being_rebased(repository, reference):
+            return f"the local {branch} is being rebased and was left alone"
+        if checkout is None:
+            repository.git(*MECHANICAL, "update-ref", reference, tip, local or "")
+            return None
+        git = evolve(repository.git.inside(checkout), is_worktree=False)
+        update = (
+            "merge",
+            "--quiet",
+            "--ff-only",
+            "--no-overwrite-ignore",
+            "--no-verify-signatures",
+        )
+        # Without the option, this would take the index's lock from under the user's own commands.
+        is_dirty = git("--no-optional-locks", "status", "--porcelain", "-uno")
+        if is_dirty or not git.succeeds(*MECHANICAL, *update, tip):
+            return (
+                f"{checkout} has uncommitted changes and was left alone; to update it: "
+                f"git merge --ff-only mesh/{branch}"
+            )
+        return None
+
+
+def _is_being_rebased(repository: Repository, reference: str) -> bool:
+    """Whether a worktree is rebasing the branch. It then has a detached HEAD."""
+    for pattern in ("rebase-*/head-name", "worktrees/*/rebase-*/head-name"):
+        for path in repository.common.glob(pattern):
+            with suppress(OSError):
+                if path.read_text(errors="replace").strip() == reference:
+                    return True
+    return False

@@ -104,7 +104,7 @@ class GitSettings:
                 f"{branch!r:.80} is not a valid branch name",
                 hint="use a git branch name, such as main",
             )
-        remote = open_remote(repository, via, branch)
+        remote = open_remote(repository, via, branch, shell, self.setup_in(repository))
         check, setup = self.check or None, self.setup_in(repository)
         keep = tuple(repository.setting("mesh.keep"))
 

@@ -2,17 +2,25 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from mesh.worker.git.bundles import BundleRemote
-from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, Remote
+from mesh.worker.git.pre_push import PrePush
+from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, NoLander, Remote, TargetVanished
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.protocols import Client
+from mesh.worker.shell import Shell
 
 
-def open_remote(repository: Repository, via: str, branch: str) -> Remote:
+def open_remote(
+    repository: Repository, via: str, branch: str, shell: Shell, setup: str | None = None
+) -> Remote:
+    """*shell* runs the pre-push hook, and *setup* prepares a worktree for it."""
+    hook = PrePush(repository, via, shell, setup)
     if via == VIA_MESH:
-        return BundleRemote(repository, branch)
-    return ServerRemote(repository, via, branch)
+        return BundleRemote(repository, branch, hook)
+    return ServerRemote(repository, via, branch, hook)
 
 
 def fetch_delivery(repository: Repository, client: Client, task: str, commit: str) -> bool:
@@ -28,6 +36,7 @@ def fetch_delivery(repository: Repository, client: Client, task: str, commit: st
     # Remotes can have other names in this clone, and only its own settings say where they are.
     if via is None or via not in {VIA_MESH, *repository.git("remote").split("\n")}:
         via = DEFAULT_REMOTE
-    remote = open_remote(repository, via, target)
-    remote.fetch(client)
+    remote = open_remote(repository, via, target, Shell())
+    with suppress(TargetVanished, NoLander):
+        remote.fetch(client)
     return remote.obtain(client, task, commit)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from mesh.worker.git import lander, server
+from mesh.worker.git import checkpoints, lander, publishing, server_link
 from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import (
@@ -31,8 +31,11 @@ def _isolated_without_retry_delays(monkeypatch: pytest.MonkeyPatch, tmp_path: Pa
     monkeypatch.setattr(schedule, "RETRY_S", 0.0)
     monkeypatch.setattr(lander, "WATCH_S", 0.0)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    monkeypatch.setattr(server, "RETRY_S", 0.0)
-    monkeypatch.setattr(server, "RETRY_FACTOR", 0)
+    monkeypatch.setattr(server_link, "RETRY_S", 0.0)
+    monkeypatch.setattr(server_link, "RETRY_FACTOR", 0)
+    monkeypatch.setattr(publishing, "RETRY_S", 0.0)
+    monkeypatch.setattr(checkpoints, "PAUSE_S", 0.0)
+    monkeypatch.setattr(checkpoints, "COST_FACTOR", 0)
 
 
 @pytest.fixture

@@ -1,0 +1,34 @@
+"""The latest landing on a target, by which a new clone knows that the branch has existed."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from mesh.features.index.subtrees import TASKS, descendants
+from mesh.features.landing.records import is_same_repository, landing_of, target_of
+from mesh.operations.args import LandingLastArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+
+
+class LastLanding(TypedDict):
+    """The target's tip after its latest landing through a git server, if there was one."""
+
+    commit: str | None
+
+
+async def show(context: Context, args: LandingLastArgs) -> LastLanding:
+    """Cost: O(tasks). It is needed only while the branch is missing."""
+    replica, slices = context.node.replica, TimeSlices(context.node)
+    landings: list[tuple[int, str]] = []
+    for _, task_id in await descendants(context.node, replica.store.root, TASKS):
+        await slices.next()
+        result = replica.store.task_state(task_id).result
+        landing = landing_of(replica, task_id) if result and context.can_see(task_id) else None
+        # A task without changes creates no branch, and only `--via mesh` has terms.
+        if result is None or landing is None or not landing["merged"] or landing["term"]:
+            continue
+        target = target_of(replica, task_id) if landing["branch"] == args["branch"] else None
+        if target is not None and is_same_repository(target["repository"], args["repository"]):
+            landings.append((result.hlc, landing["commit"]))
+    return {"commit": max(landings)[1] if landings else None}

@@ -1,0 +1,121 @@
+"""Running the git commands that talk to a server, and backing off while they fail."""
+
+from __future__ import annotations
+
+import shutil
+import time
+from typing import Final
+
+from attrs import define
+
+from mesh.core.errors import Unavailable
+from mesh.worker.git import failures
+from mesh.worker.git.pre_push import update_line
+from mesh.worker.git.process import NETWORK_S_MAX, Result
+from mesh.worker.git.remote import CredentialsRefused, Offline
+from mesh.worker.git.repository import Repository
+from mesh.worker.shell import mask
+
+#: After a failure the server is left alone for this long, or for a multiple of the time it cost.
+RETRY_S: Final = 3.0
+RETRY_FACTOR: Final = 2
+#: The pause after a refused login is this many times longer, because servers ban such clients.
+LOGIN_FACTOR: Final = 20
+#: Time limit for uploading Git LFS files. The next try skips those that have arrived.
+LFS_S_MAX: Final = 600.0
+
+
+@define
+class ServerLink:
+    """The git remote *via* of a clone. Its methods raise `Offline` or `CredentialsRefused`."""
+
+    repository: Repository
+    via: str
+    _retry_at_s: float = 0.0
+    _failure: Unavailable | None = None
+
+    def tracking(self, branch: str) -> str:
+        return f"refs/remotes/{self.via}/{branch}"
+
+    def known(self, branch: str) -> str | None:
+        """Return where the server had *branch* at the last exchange."""
+        return self.repository.resolve(self.tracking(branch))
+
+    def fetch(self, *prefixes: str) -> None:
+        """Fetch the branches whose names start with one of *prefixes*; there may be none."""
+        patterns = [f"+refs/heads/{name}*:{self.tracking(name)}*" for name in prefixes]
+        options = ("--quiet", "--prune", "--no-tags", "--no-write-fetch-head")
+        self.require(self._run("fetch", *options, "--no-recurse-submodules", self.via, *patterns))
+
+    def default_branch(self) -> str | None:
+        listed = self.require(self._run("ls-remote", "--symref", self.via, "HEAD")).output
+        for line in listed.splitlines():
+            if line.startswith("ref: refs/heads/") and line.endswith("\tHEAD"):
+                return line.removeprefix("ref: refs/heads/").removesuffix("\tHEAD")
+        return None
+
+    def has_branch(self, name: str) -> bool:
+        return bool(self.require(self._run("ls-remote", self.via, f"refs/heads/{name}")).output)
+
+    def push(self, *arguments: str) -> Result:
+        """Push without hooks. *arguments* are options and refspecs."""
+        options = ("--porcelain", "--no-verify", "--no-follow-tags", "--no-recurse-submodules")
+        return self._run("push", *options, self.via, *arguments)
+
+    def upload(self, commit: str, branch: str, *options: str) -> Result:
+        """Move *branch* to *commit*, after uploading its Git LFS files as the usual hook would."""
+        repository = self.repository
+        if shutil.which("git-lfs") and (
+            (repository.common / "lfs" / "objects").exists() or repository.setting("lfs.storage")
+        ):
+            url = repository.git("remote", "get-url", "--push", self.via)
+            line = f"{update_line(commit, branch, self.known(branch))}\n"
+            result = self._run("lfs", "pre-push", self.via, url, stdin=line, timeout_s=LFS_S_MAX)
+            if result.code:
+                return result
+        result = self.push(*options, f"{commit}:refs/heads/{branch}")
+        if result.code == 0:
+            # Git does this only for the branches that the clone is set to fetch.
+            repository.git.run("update-ref", self.tracking(branch), commit)
+        return result
+
+    def refusal(self, result: Result) -> str | None:
+        """Return why the server refused a push, or None if it succeeded. Raises otherwise."""
+        if result.code and failures.is_refusal(result):
+            return f"the git remote {self.via} said: {failures.refusal_text(result)}"
+        self.require(result)
+        return None
+
+    def require(self, result: Result, cost_s: float = 0.0) -> Result:
+        """Return *result* if it is a success. Otherwise raise, and leave the server alone."""
+        if result.code == 0:
+            return result
+        pause_s, reason = max(RETRY_S, RETRY_FACTOR * cost_s), mask(result.reason)
+        if failures.is_about_credentials(result):
+            pause_s = max(pause_s, LOGIN_FACTOR * RETRY_S)
+            self._failure = CredentialsRefused(
+                f"the git remote {self.via} refused this machine's credentials: {reason}",
+                hint=f"renew the login or key, so that `git push {self.via}` works without a "
+                f"prompt in {self.repository.top}",
+            )
+        else:
+            self._failure = Offline(
+                f"cannot exchange commits with {self.via}: {reason}",
+                hint="the work is kept and sent later",
+            )
+        self._retry_at_s = time.monotonic() + pause_s
+        raise self._failure
+
+    def _run(self, *arguments: str, stdin: str = "", timeout_s: float = NETWORK_S_MAX) -> Result:
+        # Concurrent commands in one clone would fail on each other's remote-tracking references.
+        with self.repository.lock("remote"):
+            began_s, failure = time.monotonic(), self._failure
+            if failure is not None and began_s < self._retry_at_s:
+                raise type(failure)(failure.message, hint=failure.hint)
+            try:
+                result = self.repository.git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
+            except Unavailable as error:
+                result = Result(128, "", error.message)
+            if result.code == 128 and not failures.is_refusal(result):
+                self.require(result, time.monotonic() - began_s)
+            return result
