@@ -32,7 +32,10 @@ HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
         "sync": ("cli.commands.invite_sync:sync", OPERATIONS["sync"].help),
         "leave": ("cli.commands.access:leave", OPERATIONS["leave"].help),
         "config": ("cli.commands.config:config", "Show or change the node's settings."),
-        "service": ("cli.commands.service:service", "Run the node as a system service."),
+        "service": (
+            "cli.commands.service:service",
+            "Run the node or a worker as a system service.",
+        ),
         "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
         "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
         "restore": (

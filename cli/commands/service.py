@@ -1,10 +1,13 @@
-"""`mesh service`: start the node at boot and restart it after a crash."""
+"""`mesh service`: start the node, workers and landers at boot, and again after a crash."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import sys
+import threading
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -12,13 +15,26 @@ from typing import Any, Final
 import click
 
 from cli.app import App
-from cli.daemon.service_files import Service, service_of
+from cli.commands.service_definition import define_service, files_for, missing_logins, named
+from cli.commands.work import stop_signals
+from cli.daemon.service_files import Service, mesh_command, service_of
+from cli.daemon.worker_service import (
+    FAILED,
+    RUNNING,
+    STARTING,
+    Definition,
+    ServiceFiles,
+    Supervisor,
+)
+from cli.output.diagnostics import LOCAL_NETWORK_REMEDY
 from cli.parsing.options import command, global_options
-from mesh.core.errors import LocalError, NotFound, Unavailable
+from mesh.core.errors import LocalError, NotFound, Precondition, Unavailable, UsageError
 from mesh.storage.home import Home
 
 #: How long a node may take to load its log before the service counts as started.
 MANAGER_S_MAX: Final = 600.0
+#: How long an installation watches a worker or lander for a failure at its start.
+START_S_MAX: Final = 45.0
 _NO_MANAGER_HINT: Final = "instead, configure your service manager to run `mesh up --foreground`"
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 
@@ -29,39 +45,82 @@ def _system_option(function: Callable[..., Any]) -> Any:
     )(function)
 
 
-@click.group("service", short_help="Run the node as a system service.")
+@click.group("service", short_help="Run the node or a worker as a system service.")
 @global_options
 def service() -> None:
-    """Run the node under systemd or launchd, which start it at boot and after a crash."""
+    """Run the node, a worker or a lander under systemd or launchd, at boot and after a crash."""
 
 
-@command("install")
+@command("install", context_settings={"allow_interspersed_args": False})
 @_system_option
 @click.option(
     "--print", "is_printed", is_flag=True, help="Print the service file without installing it."
 )
-def install(app: App, *, system: bool, is_printed: bool) -> None:
+@click.option(
+    "--name", metavar="NAME", help="Name the worker or lander. Default: as `work-FOLDER`."
+)
+@click.option(
+    "--env",
+    "variables",
+    metavar="VARIABLE",
+    multiple=True,
+    help="Give the worker or lander this variable's present value, such as an API key. Repeatable.",
+)
+@click.argument("words", nargs=-1, metavar="[work|land ARGUMENTS…]", type=click.UNPROCESSED)
+def install(
+    app: App,
+    *,
+    system: bool,
+    is_printed: bool,
+    name: str | None,
+    variables: tuple[str, ...],
+    words: tuple[str, ...],
+) -> None:
     """
-    Install and start a system service that runs this node.
+    Install and start a system service that runs this node, or a worker or lander.
 
     Like `mesh up`, it starts the node with the saved settings. `mesh down` stops it until the next
     boot.
+
+    With `work` or `land` and their arguments, it runs that command in the current folder whenever
+    the node runs. After the node has restarted, as in an upgrade, the command finishes its tasks
+    and restarts too. Installing it again replaces it.
     """
-    home = _home(app)
-    unit = service_of(home.path, is_system=system)
+    home, files = _home(app), None
+    if words:
+        definition = define_service(words, variables)
+        files = files_for(home.path, definition, name)
+    elif name or variables:
+        raise UsageError(
+            "--name and --env are for a worker or lander",
+            hint="add its command: mesh service install work ARGUMENTS",
+        )
+    unit = service_of(home.path, is_system=system, worker=files.name if files else None)
     if is_printed:
         app.done({**_data(unit), "text": unit.text}, unit.text.rstrip())
         return
-    if home.lock_path.exists():
-        # Fail now if a node is running: the service would be refused and retry forever.
-        home.lock().release()
+    if files is not None:
+        _install_worker(app, unit, files, definition, is_system=system)
+    else:
+        if home.lock_path.exists():
+            # Fail now if a node is running: the service would be refused and retry forever.
+            home.lock().release()
+        _install(unit)
+        app.done(_data(unit) | {"active": True}, f"✓ {unit.name} is started\n  {unit.path}")
+    if not system and sys.platform == "darwin":
+        app.note(f"if peers or a git server say `No route to host`: {LOCAL_NETWORK_REMEDY}")
+    elif not system and not _lingers():
+        app.note("it runs only while you are logged in; to change that: loginctl enable-linger")
+
+
+def _install(unit: Service) -> None:
     try:
         unit.path.parent.mkdir(parents=True, exist_ok=True)
         unit.path.write_text(unit.text, encoding="utf-8")
     except OSError as error:
-        hint = "run as root" if system else f"check that {unit.path.parent} is writable"
         raise LocalError(
-            f"cannot write the service file {unit.path}: {error.strerror}", hint=hint
+            f"cannot write the service file {unit.path}: {error.strerror}",
+            hint=f"check that {unit.path.parent} is writable; for --system, run as root",
         ) from error
     try:
         for argv in unit.install:
@@ -69,34 +128,138 @@ def install(app: App, *, system: bool, is_printed: bool) -> None:
     except BaseException:
         unit.path.unlink(missing_ok=True)
         raise
-    app.done(_data(unit) | {"active": True}, f"✓ {unit.name} is started\n  {unit.path}")
-    if not system and sys.platform != "darwin" and not _lingers():
-        app.note("it runs only while you are logged in; to change that: loginctl enable-linger")
+
+
+def _install_worker(
+    app: App, unit: Service, files: ServiceFiles, definition: Definition, *, is_system: bool
+) -> None:
+    """Start the service, and take it back if its command fails in the service's environment."""
+    if unit.path.exists():
+        _uninstall(unit)
+        # launchd refuses a job until its predecessor has ended.
+        _wait_while(app, lambda: _execute(unit.status).returncode == 0, f"stopping {files.name}")
+    try:
+        files.save(definition)
+    except OSError as error:
+        raise LocalError(
+            f"cannot write {files.path('json')}: {error.strerror}", hint="check the home's disk"
+        ) from error
+    try:
+        _install(unit)
+    except BaseException:
+        files.delete()
+        raise
+    _wait_while(app, lambda: files.state() in {"", STARTING}, f"starting {files.name}")
+    if files.state() == FAILED:
+        _uninstall(unit)
+        files.delete()
+        raise Precondition(
+            f"{files.name} failed as a service, and was removed: {files.last_output()}",
+            hint="a service lacks your shell's variables, such as SSH_AUTH_SOCK; pass each that it "
+            "needs with --env",
+        )
+    data = _worker_data(files, is_system=is_system)
+    app.done(data, f"✓ {_worker_line(data)}\n  {unit.path}")
+    if missing := missing_logins(definition):
+        app.note(f"the service lacks {', '.join(missing)}; if it needs one, repeat this with --env")
+    if not any(service_of(files.home, is_system=s).path.exists() for s in (False, True)):
+        app.note("to start the node at boot too: mesh down, then mesh service install")
+
+
+def _wait_while(app: App, condition: Callable[[], bool], progress: str) -> None:
+    deadline_s = time.monotonic() + START_S_MAX
+    while condition() and time.monotonic() < deadline_s:
+        app.progress(progress)
+        time.sleep(0.2)
+
+
+@command("run", hidden=True)
+@click.argument("name")
+def run(app: App, *, name: str) -> None:
+    """Keep the worker or lander NAME running. Its service file calls this."""
+    stopping, mesh = threading.Event(), mesh_command()
+    with stop_signals(stopping):
+        Supervisor(named(app.home.path, name), mesh, stopping).run()
+    if not stopping.is_set():
+        # launchd may put off restarting a job that has exited.
+        os.execv(mesh[0], [*mesh, "--home", str(app.home.path), "service", "run", name])  # noqa: S606
 
 
 @command("status")
 @_system_option
-def status(app: App, *, system: bool) -> int:
-    """Show whether the node's service is installed and running. Exits with 1 if not running."""
-    unit = service_of(_home(app).path, is_system=system)
-    is_installed = unit.path.exists()
-    result = _execute(unit.status) if is_installed else None
-    active = result is not None and unit.is_running(result.returncode, result.stdout)
-    state = "is running" if active else "is not running" if is_installed else "is not installed"
-    app.done(_data(unit) | {"active": active}, f"{unit.name} {state}", code=int(not active))
+@click.argument("name", required=False)
+def status(app: App, *, system: bool, name: str | None) -> int:
+    """
+    Show whether the node's service is installed and running. Exits with 1 if not running.
+
+    The services of workers and landers follow. With NAME, show and test only that one.
+    """
+    home = _home(app).path
+    if name is not None:
+        data = _worker_data(named(home, name), is_system=system)
+        code = int(data["state"] != RUNNING)
+        app.done(data, _worker_line(data), code=code)
+        return code
+    unit = service_of(home, is_system=system)
+    active = _is_active(unit)
+    state = "running" if active else "not running" if unit.path.exists() else "not installed"
+    workers = [_worker_data(files, is_system=system) for files in ServiceFiles.all_in(home)]
+    workers = [worker for worker in workers if worker["installed"]]
+    text = "\n".join([f"{unit.name} is {state}", *map(_worker_line, workers)])
+    app.done(_data(unit) | {"active": active, "workers": workers}, text, code=int(not active))
     return int(not active)
+
+
+def _is_active(unit: Service) -> bool:
+    result = _execute(unit.status) if unit.path.exists() else None
+    return result is not None and unit.is_running(result.returncode, result.stdout)
+
+
+def _worker_data(files: ServiceFiles, *, is_system: bool) -> dict[str, Any]:
+    definition, unit = files.load(), service_of(files.home, is_system=is_system, worker=files.name)
+    active = _is_active(unit)
+    state = (files.state() or STARTING) if active else "not running"
+    return _data(unit) | {
+        "worker": files.name,
+        "active": active,
+        "state": state,
+        "error": files.last_output() if state == FAILED else None,
+        "folder": definition.folder,
+        "command": shlex.join(["mesh", *definition.arguments]),
+        "log": str(files.path("log")),
+    }
+
+
+def _worker_line(data: dict[str, Any]) -> str:
+    lines = [f"{data['command']}  (in {data['folder']})", f"log: {data['log']}"]
+    lines += (data["error"] or "").splitlines()[-3:]
+    return "\n  ".join([f"{data['worker']}: {data['state']}", *lines])
 
 
 @command("remove")
 @_system_option
-def remove(app: App, *, system: bool) -> None:
-    """Stop and uninstall the node's systemd or launchd service. The node's data is kept."""
-    unit = service_of(_home(app).path, is_system=system)
+@click.argument("name", required=False)
+def remove(app: App, *, system: bool, name: str | None) -> None:
+    """
+    Stop and uninstall the node's systemd or launchd service. The node's data is kept.
+
+    With NAME, remove that worker or lander instead. Its running tasks are released.
+    """
+    home = _home(app).path
+    files = None if name is None else named(home, name)
+    unit = service_of(home, is_system=system, worker=name)
     if not unit.path.exists():
         raise NotFound(
             f"the service file {unit.path} does not exist",
-            hint="create it with `mesh service install`",
+            hint="create it with `mesh service install`; `mesh service status` lists the names",
         )
+    _uninstall(unit)
+    if files is not None:
+        files.delete()
+    app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
+
+
+def _uninstall(unit: Service) -> None:
     for argv in unit.remove:
         _execute(argv)
     try:
@@ -108,7 +271,6 @@ def remove(app: App, *, system: bool) -> None:
         ) from error
     for argv in unit.after_remove:
         _execute(argv)
-    app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
 
 
 def _home(app: App) -> Home:
@@ -151,5 +313,5 @@ def _run(argv: Sequence[str]) -> None:
         )
 
 
-for subcommand in (install, status, remove):
+for subcommand in (install, status, remove, run):
     service.add_command(subcommand)

@@ -24,11 +24,26 @@ WATCHDOG_S: Final = 120
 RESTART_S: Final = 10
 #: Runs `mesh` when no executable of that name exists.
 _PROGRAM: Final = "import worknode_mesh; worknode_mesh.main()"
+_NODE_SETTINGS: Final = f"""\
+Type=notify
+Restart=on-failure
+WatchdogSec={WATCHDOG_S}
+# A large database can take long to load.
+TimeoutStartSec=infinity
+NoNewPrivileges=yes
+"""
+_WORKER_SETTINGS: Final = """\
+Restart=always
+# The worker ends its commands itself, and releases their tasks.
+KillMode=mixed
+# A command that runs out of memory fails only its own task.
+OOMPolicy=continue
+"""
 
 
 @frozen
 class Service:
-    """A systemd or launchd service for one node: its file, and the commands that manage it."""
+    """A systemd or launchd service: its file, and the commands that manage it."""
 
     name: str
     path: Path
@@ -48,16 +63,25 @@ class Service:
         return exit_code == 0 and re.search(self.running_pattern, output) is not None
 
 
-def service_of(home: Path, *, is_system: bool, platform: str = sys.platform) -> Service:
-    """Return the systemd or launchd service definition for the node whose data is in *home*."""
+def service_of(
+    home: Path, *, is_system: bool, platform: str = sys.platform, worker: str | None = None
+) -> Service:
+    """Return the service of the node in *home*, or of its worker or lander named *worker*."""
     # A machine may run many nodes, so derive the name from the home's path.
     name = f"worknode-mesh-{blake2b(os.fsencode(home), digest_size=4).hexdigest()}"
-    command = (*_mesh(), "--home", str(home), "up", "--foreground")
+    words = ("up", "--foreground") if worker is None else ("service", "run", worker)
     make = _launchd if platform == "darwin" else _systemd
-    return make(name, home, command, is_system=is_system)
+    return make(
+        name if worker is None else f"{name}-{worker}",
+        home,
+        (*mesh_command(), "--home", str(home), *words),
+        is_system=is_system,
+        node=None if worker is None else name,
+    )
 
 
-def _mesh() -> tuple[str, ...]:
+def mesh_command() -> tuple[str, ...]:
+    """Return how to start this program. Links stay unresolved, because an upgrade moves them."""
     script = Path(sys.argv[0]).absolute()
     if script.name == "mesh" and os.access(script, os.X_OK):
         return (str(script),)
@@ -68,30 +92,28 @@ def _owner(home: Path) -> str:
     return pwd.getpwuid(home.stat().st_uid).pw_name
 
 
-def _systemd(name: str, home: Path, command: Sequence[str], *, is_system: bool) -> Service:
+def _systemd(
+    name: str, home: Path, command: Sequence[str], *, is_system: bool, node: str | None
+) -> Service:
+    """*node* is the name of the node's service, if this one is a worker's or lander's."""
     unit = f"{name}.service"
     config = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
     folder = Path("/etc/systemd/system") if is_system else config / "systemd" / "user"
     control = ("systemctl",) if is_system else ("systemctl", "--user")
     network = "After=network-online.target\nWants=network-online.target\n" if is_system else ""
     user = f"User={_owner(home)}\n" if is_system else ""
+    order = "" if node is None else f"After={node}.service\n"
     text = f"""\
 # Written by `mesh service install`; `mesh service remove` deletes it.
 [Unit]
 Description=worknode-mesh in {str(home).replace("%", "%%")}
-{network}# Retry forever: a full or unmounted disk may become usable again.
+{network}{order}# Retry forever: a full or unmounted disk may become usable again.
 StartLimitIntervalSec=0
 
 [Service]
-Type=notify
 {user}ExecStart={" ".join(map(_quoted, command))}
-Restart=on-failure
 RestartSec={RESTART_S}
-WatchdogSec={WATCHDOG_S}
-# A large database can take long to load.
-TimeoutStartSec=infinity
-NoNewPrivileges=yes
-
+{_NODE_SETTINGS if node is None else _WORKER_SETTINGS}
 [Install]
 WantedBy={"multi-user" if is_system else "default"}.target
 """
@@ -113,7 +135,9 @@ def _quoted(word: str) -> str:
     return f'"{word}"'
 
 
-def _launchd(name: str, home: Path, command: Sequence[str], *, is_system: bool) -> Service:
+def _launchd(
+    name: str, home: Path, command: Sequence[str], *, is_system: bool, node: str | None
+) -> Service:
     library = Path("/Library") if is_system else Path.home() / "Library"
     path = library / ("LaunchDaemons" if is_system else "LaunchAgents") / f"{name}.plist"
     domain = "system" if is_system else f"gui/{os.getuid()}"
@@ -121,11 +145,14 @@ def _launchd(name: str, home: Path, command: Sequence[str], *, is_system: bool) 
         "Label": name,
         "ProgramArguments": list(command),
         "RunAtLoad": True,
-        # Restart only after a failure, not after `mesh down`.
-        "KeepAlive": {"SuccessfulExit": False},
+        # Restart a node only after a failure, not after `mesh down`.
+        "KeepAlive": {"SuccessfulExit": False} if node is None else True,
         "ThrottleInterval": RESTART_S,
         "StandardErrorPath": str(home / "service.log"),
     }
+    if node is not None:
+        # By default launchd throttles a job's CPU and disk, which would slow down every check.
+        settings["ProcessType"] = "Interactive"
     if is_system:
         settings["UserName"] = _owner(home)
     return Service(

@@ -7,6 +7,7 @@ show which of two nodes is at fault, it blames neither.
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
@@ -195,6 +196,31 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
     if connected and not missing_peers(status):
         yield Finding("peers", True, f"{connected} connected")
     yield from check_addresses(status)
+    yield from check_local_network(status)
+
+
+LOCAL_NETWORK_REMEDY: Final = (
+    "macOS 15 and later can refuse a user's service the local network without asking; allow Python "
+    "in System Settings > Privacy & Security > Local Network, or install the service with --system"
+)
+#: Private and link-local addresses, and mDNS names.
+_LOCAL_ADDRESS: Final = re.compile(
+    r"(10|192\.168|172\.(1[6-9]|2\d|3[01])|169\.254)\.\d|\[(fe80|f[cd]\w\w):|.*\.local\.?(:|$)"
+)
+
+
+def check_local_network(status: dict[str, Any], platform: str = sys.platform) -> Iterator[Finding]:
+    """Name the macOS permission whose lack makes local addresses look unreachable."""
+    addresses = {
+        entry["address"]
+        for entry in (*status["peers"], *(status.get("dials") or ()))
+        if "No route to host" in (entry.get("last_error") or "")
+        and _LOCAL_ADDRESS.match(entry["address"] or "")
+    }
+    if platform == "darwin" and addresses:
+        # A machine that is switched off gives the same error.
+        found = f"no route to {', '.join(sorted(addresses))}. If it is running: "
+        yield Finding("network", True, found + LOCAL_NETWORK_REMEDY)
 
 
 RUN_DOCTOR_THERE: Final = "run mesh doctor on that machine"

@@ -1,0 +1,146 @@
+"""A worker or lander as a service, under a stand-in for systemd that really runs it."""
+
+from __future__ import annotations
+
+import os
+import plistlib
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from cli.daemon.service_files import service_of
+from cli.output import diagnostics
+from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
+from tests.mesh.worker.git.test_commands import wait_until
+from tests.mesh.worker.git.test_remote import script
+
+#: Runs one unit in an empty environment, again whenever it exits, until it is disabled.
+_MANAGER = """
+for unit; do :; done; here={folder}
+case "$*" in
+*" enable "*)
+  start=$(sed -n 's/^ExecStart=//p' "$XDG_CONFIG_HOME/systemd/user/$unit"); touch $here/on
+  (while [ -e $here/on ]; do
+     env -i HOME=$here PYTHONPATH={root} sh -c "echo \\$\\$ > $here/pid; exec $start"
+   done; rm $here/pid) >$here/output 2>&1 & ;;
+*" disable "*) rm $here/on; kill $(cat $here/pid); while [ -e $here/pid ]; do sleep 0.1; done ;;
+*" is-active "*) test -e $here/on ;;
+esac
+"""
+needs_systemd = pytest.mark.skipif(sys.platform == "darwin", reason="launchd has no systemctl")
+
+
+@pytest.fixture
+def manager(tmp_path: Path) -> Iterator[dict[str, str]]:
+    folder = tmp_path / "manager"
+    script(folder / "systemctl", _MANAGER.format(folder=folder, root=ROOT))
+    yield {"PATH": f"{folder}:{os.environ['PATH']}", "XDG_CONFIG_HOME": str(folder)}
+    (folder / "on").unlink(missing_ok=True)
+    with suppress(FileNotFoundError, ProcessLookupError):
+        os.kill(int((folder / "pid").read_text()), signal.SIGTERM)
+    wait_until(lambda: not (folder / "pid").exists())
+
+
+@needs_systemd
+@pytest.mark.full
+@pytest.mark.timeout(300)
+def test_a_worker_waits_for_the_node_and_returns_after_an_upgrade(
+    founded: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    origin = make_origin(tmp_path)
+    shop = clone(origin, "shop")
+    command = ("work", "--land", "main", "--", "sh", "-c", 'echo $KEY > "$MESH_TASK_TITLE"')
+    data = founded.ok(
+        "service", "install", "--env", "KEY", *command, cwd=shop, KEY="k3y", **manager
+    )
+    assert (data["worker"], data["state"]) == ("work-shop", "waiting for the node")
+    assert "k3y" not in Path(data["file"]).read_text()
+
+    def state() -> str:
+        run = founded.run("service", "status", "work-shop", **manager)
+        return run.stdout.splitlines()[0].partition(": ")[2]
+
+    founded.ok("create", "first")
+    founded.ok("up", *LOOPBACK_ONLY)
+    wait_until(lambda: landed_titles(origin) == ["first"])
+    assert sh(origin, "git show main:first") == "k3y"
+    founded.ok("drain", "--wait")
+    wait_until(lambda: state().startswith("drained"))
+    founded.ok("down")
+    founded.ok("create", "second")
+    founded.ok("up", *LOOPBACK_ONLY)
+    wait_until(lambda: landed_titles(origin) == ["first", "second"])
+    founded.ok("down")
+    founded.ok("up", *LOOPBACK_ONLY)
+    wait_until(lambda: Path(data["log"]).read_text().count("starting ---") == 3)
+    founded.ok("service", "remove", "work-shop", **manager)
+    assert founded.ok("drain")["workers"] == []
+    assert not list(founded.home.glob("services/*.json"))
+
+
+@needs_systemd
+@pytest.mark.full
+def test_a_command_that_fails_as_a_service_is_not_installed(
+    running: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    shop = clone(make_origin(tmp_path), "shop")
+    run = running.run("service", "install", "land", "main", "--via", "gone", cwd=shop, **manager)
+    assert run.returncode == 5 and "has no remote 'gone'" in run.stderr
+    assert not list(tmp_path.rglob("*.service"))
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("up",),
+        ("work", "--until-empty", "--", "true"),
+        ("work", "--no-such-option"),
+        ("land", "main", "--take-over"),
+        ("--name", "../x", "land", "main"),
+        ("--env", "NOT_SET_ANYWHERE", "land", "main"),
+        ("--name", "x"),
+    ],
+)
+def test_mistakes_are_refused_at_once(founded: Machine, words: tuple[str, ...]) -> None:
+    founded.fails(2, "service", "install", "--print", *words)
+
+
+@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="needs systemd-analyze")
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    unit = service_of(tmp_path, is_system=True, platform="linux", worker="work-shop")
+    file = tmp_path / unit.path.name
+    file.write_text(unit.text)
+    argv = ["systemd-analyze", "verify", "--man=no", str(file)]
+    run = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
+    assert file.name not in run.stderr and run.returncode == 0, run
+
+
+def test_launchd_always_restarts_a_worker(tmp_path: Path) -> None:
+    job = service_of(tmp_path, is_system=False, platform="darwin", worker="work-shop")
+    settings = plistlib.loads(job.text.encode())
+    assert settings["KeepAlive"] is True
+    assert settings["ProgramArguments"][-3:] == ["service", "run", "work-shop"]
+
+
+@pytest.mark.parametrize(
+    ("platform", "address", "is_named"),
+    [
+        ("darwin", "192.168.1.7:7700", True),
+        ("darwin", "[fe80::1]:7700", True),
+        ("darwin", "studio.local:7700", True),
+        ("darwin", "example.org:7700", False),
+        ("linux", "192.168.1.7:7700", False),
+    ],
+)
+def test_doctor_names_the_local_network_permission_of_macos(
+    platform: str, address: str, is_named: bool
+) -> None:
+    status = {"peers": [{"address": address, "last_error": "No route to host"}]}
+    assert bool(list(diagnostics.check_local_network(status, platform))) == is_named
