@@ -51,9 +51,9 @@ def _check(app: App, args: dict[str, Any]) -> int:
     commit = info["commit"] if info["is_check"] else None
     if commit is not None:
         _fetch(app, info["id"], commit)
-    files = [] if args.get("all") else info["files"]
+    files, bases = ([], []) if args.get("all") else (info["files"], info.get("bases", []))
     with SandboxOptions.of_gates().enforce(app.home):
-        found = run_gates(Path.cwd(), commit, info["gates"], files)
+        found = run_gates(Path.cwd(), commit, info["gates"], files, bases)
     status = None
     if info["is_check"]:
         verdict = {"node": node, "findings": found[:ITEMS_MAX], "commit": commit}

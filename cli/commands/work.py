@@ -20,6 +20,7 @@ from cli.client.link import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.git_options import git_options
+from cli.worker.repository_option import RepositoryOption
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from cli.worker.start_up import keep_awake_option, start_worker
 from mesh.core import sessions
@@ -70,6 +71,11 @@ _REPEAT_S: Final = 1.0
     "branch",
     metavar="BRANCH",
     help="Merge finished work into BRANCH and push it. Implies --worktree.",
+)
+@click.option(
+    "--stack/--no-stack",
+    cls=RepositoryOption,
+    help="With --land, also start tasks whose prerequisites only wait to land.",
 )
 @git_options
 @keep_awake_option

@@ -75,6 +75,7 @@ class BacklogArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    stack: str | None
     repository: str | None
 
 
@@ -148,10 +149,18 @@ class ChangeBeginArgs(TypedDict):
     checked: bool
 
 
+class ChangeCheckArgs(TypedDict):
+    node: str
+    files: tuple[str, ...]
+    deleted: tuple[str, ...]
+    count: int
+
+
 class ChangeRecordArgs(TypedDict):
     node: str
     repository: str | None
     base: str
+    bases: tuple[str, ...]
     commit: str
     notes: str | None
 
@@ -802,6 +811,7 @@ class ReadyArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    stack: str | None
     repository: str | None
     limit: int
     offline: str | None
@@ -1220,6 +1230,7 @@ class WorkerClaimArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    stack: str | None
     repository: str | None
     limit: int
     offline: str | None

@@ -9,6 +9,7 @@ from typing import Any
 
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.worker.code_metrics import failure, findings, is_measured
+from mesh.worker.git.change import Change
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.process import Git, is_commit_id
 from mesh.worker.git.repository import Repository
@@ -18,9 +19,13 @@ from mesh.worker.shell import Shell
 Gates = Sequence[Mapping[str, Any]]
 
 
-def run_gates(folder: Path, commit: str | None, gates: Gates, files: list[str]) -> list[str]:
+def run_gates(
+    folder: Path, commit: str | None, gates: Gates, files: list[str], bases: Sequence[str] = ()
+) -> list[str]:
     """
     Return the findings of *gates* on *files*; no files means every tracked one.
+
+    With *bases*, the files are those of the change from them to *commit*, however many or few.
 
     A *commit* is checked in a prepared worktree of its own, whatever else the clone contains.
     Without one, the gates run at the top of the checkout that contains *folder*, or outside git in
@@ -35,7 +40,7 @@ def run_gates(folder: Path, commit: str | None, gates: Gates, files: list[str]) 
     settings = GitSettings.of(repository)
     with closing(settings.shell()) as shell:
         if commit is None:
-            return _findings(repository.top if repository else folder, gates, files, shell)
+            return _findings(repository.top if repository else folder, gates, files or None, shell)
         if not is_commit_id(commit):
             # The deliverer wrote this value, and git would accept more than commit ids.
             raise Precondition(
@@ -47,10 +52,12 @@ def run_gates(folder: Path, commit: str | None, gates: Gates, files: list[str]) 
                 f"commit {commit[:12]} is not in this clone yet",
                 hint="run `git fetch`, then try again",
             )
+        change = Change.measure(repository, commit, bases)
+        measured = change.files() if change else files or None
         setup = settings.setup_in(repository)
         with throwaway(repository, commit) as worktree:
             if (failed := prepare(worktree, shell, setup)) is None:
-                return _findings(worktree.folder, gates, files, shell)
+                return _findings(worktree.folder, gates, measured, shell)
         _require_working_setup(repository, shell, setup)
         return [f"set-up: {failure(failed)}"]
 
@@ -65,7 +72,7 @@ def _require_working_setup(repository: Repository, shell: Shell, setup: str | No
             )
 
 
-def _findings(top: Path, gates: Gates, files: list[str], shell: Shell) -> list[str]:
-    if not files and any(map(is_measured, gates)):
+def _findings(top: Path, gates: Gates, files: list[str] | None, shell: Shell) -> list[str]:
+    if files is None and any(map(is_measured, gates)):
         files = Git(top).paths("ls-files")
-    return list(findings(top, gates, files, shell))
+    return list(findings(top, gates, files or [], shell))

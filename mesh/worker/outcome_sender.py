@@ -110,6 +110,9 @@ class OutcomeSender:
             if (refusal := self._send(final)) is not None or final.operation != "done":
                 return refusal
             state = self._state()
+            if state is ClaimState.RELEASED:
+                text = "it waits for its open subtasks"
+                self.report = evolve(self.report, outcome=Outcome.DEFERRED, text=text)
         elif state.is_lost:
             self.report = evolve(self.report, outcome=Outcome.LOST)
         self.is_pending = state is ClaimState.DELIVERED

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from mesh.features.coding_agents.brief import Brief
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint
+    from mesh.features.landing.delivered import PlanFindings
     from mesh.features.landing.diff import DiffView
     from mesh.features.landing.last_landing import LastLanding
     from mesh.features.landing.queue import QueuedDelivery
@@ -51,6 +52,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["change_begin"], args: Args, /, *, timeout_s: float = ...
     ) -> StartingPoint: ...
+    @overload
+    def __call__(
+        self, op: Literal["change_check"], args: Args, /, *, timeout_s: float = ...
+    ) -> PlanFindings: ...
     @overload
     def __call__(
         self, op: Literal["diff"], args: Args, /, *, timeout_s: float = ...

@@ -376,8 +376,14 @@ class Backlog:
         found = (node for node in self._parked if self._rows[node].parked in stages)
         return sorted(filter(self._is_in_tree, found), key=self._rank)
 
-    def obstacle(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
-        """Return why no agent that asks for work would get the task *node*; None if it is ready."""
+    def obstacle(
+        self, node: WorknodeId, now_ms: int, *, is_stacked: bool = False
+    ) -> Obstacle | None:
+        """
+        Return why no agent that asks for work would get the task *node*; None if it is ready.
+
+        With *is_stacked*, its `prerequisites` are no obstacle.
+        """
         self.refresh()
         row = self.row(node)
         if row is None or not row.is_task:
@@ -395,11 +401,22 @@ class Backlog:
             return Obstacle(WaitReason.ARCHIVED, "is archived")
         if row.parked is not None:
             return self._parked_obstacle(node, row.parked)
-        if obstacle := self._blockers_of(node) or own:
+        if obstacle := own if is_stacked else self._blockers_of(node) or own:
             return obstacle
         if full := self.full().intersection(ancestors_of(self.store, node)):
             return Obstacle(WaitReason.SWARM_FULL, "waits for a free slot in", tuple(full))
-        return self.held_back(node, now_ms)
+        return self.held_back(node, now_ms, is_stacked=is_stacked)
+
+    def prerequisites(self, node: WorknodeId) -> list[WorknodeId]:
+        """Return a task's open dependencies and subtasks, and those that its ancestors pass on."""
+        self.refresh()
+        found = set(self._waits_for(node))
+        for ancestor in ancestors_of(self.store, node):
+            row = self.row(ancestor)
+            needs = self._open_needs(ancestor) if row and (row.is_open or not row.is_task) else ()
+            if needs and (obstacle := inherited_dependencies(self, node, ancestor, needs)):
+                found.update(obstacle.on)
+        return sorted(found)
 
     def _parked_obstacle(self, node: WorknodeId, stage: Stage) -> Obstacle:
         if stage is Stage.LANDING and (suspension := self.suspension(node)):
@@ -423,7 +440,9 @@ class Backlog:
                 return Obstacle(WaitReason.DELIVERED, why, (item,))
         return None
 
-    def held_back(self, node: WorknodeId, now_ms: int) -> Obstacle | None:
+    def held_back(
+        self, node: WorknodeId, now_ms: int, *, is_stacked: bool = False
+    ) -> Obstacle | None:
         """
         Return why a task must not start yet, if it is paused or an ancestor blocks it.
 
@@ -433,10 +452,15 @@ class Backlog:
         row = self.row(node)
         if row is not None and row.is_paused:
             return Obstacle(WaitReason.PAUSED, "is paused")
-        return self._inherited(node, now_ms)
+        return self._inherited(node, now_ms, is_stacked=is_stacked)
 
     def _inherited(
-        self, node: WorknodeId, now_ms: int, *, ignore_dependants: bool = False
+        self,
+        node: WorknodeId,
+        now_ms: int,
+        *,
+        ignore_dependants: bool = False,
+        is_stacked: bool = False,
     ) -> Obstacle | None:
         for ancestor in ancestors_of(self.store, node):
             if (row := self.row(ancestor)) is None:
@@ -451,6 +475,8 @@ class Backlog:
                 return obstacle
             if row.is_shelved:
                 return Obstacle(WaitReason.ANCESTOR, "has a deferred ancestor:", (ancestor,))
+            if is_stacked:
+                continue
             needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
             # For a child that nothing depends on, the result is the same as for its parent.
             start = (ignore_dependants and self.parent(node)) or node

@@ -8,55 +8,75 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.cells import SET
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.landing.records import (
-    CHANGE,
     Change,
     Target,
     change_of,
+    commit_in,
     is_same_repository,
     landing_of,
+    mapping_at,
     require_commit,
     target_of,
     text_in,
 )
 from mesh.features.memory.handlers import caller_name
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.early_result import expect_commit, notes_writes
+from mesh.features.tasks.returns import last_return
+from mesh.features.tasks.stacking import Layer, layer_write, layers_of, stackable_commit
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import LAND, reopened_hlc
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LAND, LANDED, reopened_hlc
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import from_json
+from mesh.worknode.text import from_json, id_text
 
 #: Items that are searched for the commits of a task's prerequisites.
 SEARCHED_MAX: Final = 2_000
+#: Bases of one change, so that they fit in a field beside its files.
+BASES_MAX: Final = 100
 
 
 class Prerequisite(WorknodeRef):
-    """A completed task whose git commit another task's worktree starts from."""
+    """
+    A task whose commit another task's worktree starts from.
+
+    It is completed, or else it waits to land and `is_stacked`. `bases` is empty once it has landed.
+    """
 
     commit: str
+    bases: list[str]
     by: str
     landed_on: str | None
+    is_stacked: bool
 
 
 class StartingPoint(TypedDict):
     """
-    What a task's git worktree starts from.
+    What a task's worktree starts from.
 
-    `branch` is the task's git branch, `change` the latest commit from an earlier attempt at it, and
-    `prerequisites` the commits of the completed tasks that it builds on.
+    Attributes:
+        change: The latest commit of an earlier attempt.
+        former_bases: The deliveries that any attempt was stacked on, and the task's own if it
+            landed and was reopened.
+        waits_for: A task that an earlier attempt was stacked on, and that has been returned since.
+        is_refused: A server or hook refused the commits of the last delivery.
     """
 
     branch: str | None
     change: Change | None
     prerequisites: list[Prerequisite]
+    former_bases: list[str]
+    waits_for: str | None
+    is_refused: bool
 
 
 async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
@@ -80,25 +100,61 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             "round": reopened_hlc(task_state),
         }
         writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json(target)))
-    await context.submit(writes)
-    change = change_of(replica, task_id)
+    stack = list(_stack(context, task_id, args["target"]))
+    layers = [Layer(task_state.holder.attempt, other["id"], other["commit"]) for other in stack]
+    await context.submit([*writes, *(layer_write(task_id, layer) for layer in layers)])
+    change, earlier_layers = change_of(replica, task_id), layers_of(context, task_id)
+    landed = commit_in(mapping_at(replica, task_id, LANDED).get("merged"))
+    returned = {layer.task for layer in earlier_layers} - {layer.task for layer in layers}
+    awaited = (
+        other for other in context.node.tasks.prerequisites(task_id) if id_text(other) in returned
+    )
     return {
         "branch": text_in(read_fields(replica, task_id).register(NS_PLAIN, "branch")),
         "change": change
         if change and is_same_repository(change["repository"], repository)
         else None,
-        "prerequisites": list(_prerequisites(context, task_id, repository)),
+        "prerequisites": [*_prerequisites(context, task_id, repository, args["target"]), *stack],
+        "former_bases": [*(layer.commit for layer in earlier_layers), *filter(None, [landed])],
+        "waits_for": next((short_id(replica, other) for other in awaited), None),
+        "is_refused": _is_refused(context, task_id),
     }
 
 
+def _is_refused(context: Context, task_id: WorknodeId) -> bool:
+    replica = context.node.replica
+    last = last_return(replica, task_id)
+    if last is None or last["cause"] != "refused":
+        return False
+    delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
+    return not any(type(attempt) is int and attempt > last["attempt"] for attempt in delivered)
+
+
+def _stack(context: Context, task_id: WorknodeId, target: str | None) -> Iterator[Prerequisite]:
+    """Yield the unfinished prerequisites that wait to land on *target*."""
+    replica = context.node.replica
+    for other in context.node.tasks.prerequisites(task_id):
+        if commit := commit_in(stackable_commit(context, other, target)):
+            change = change_of(replica, other)
+            yield {
+                **reference(replica, other),
+                "commit": commit,
+                "bases": [],
+                "by": change["by"] if change else "its worker",
+                "landed_on": None,
+                "is_stacked": True,
+            }
+
+
 def _prerequisites(
-    context: Context, task_id: WorknodeId, repository: str | None
+    context: Context, task_id: WorknodeId, repository: str | None, target: str | None
 ) -> Iterator[Prerequisite]:
     """
     Yield the nearest completed tasks with commits in *repository* that *task_id* builds on.
 
     These are its subtasks, its dependencies and its ancestors' dependencies. If one of them has no
     commit, such as an epic or a decision, its own subtasks and dependencies are searched instead.
+    With a *target*, so are those of one that never landed, since its bases will be left out.
     """
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
@@ -121,9 +177,13 @@ def _prerequisites(
         ):
             queue.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
             continue
+        if target is not None and landing is None:
+            queue.extend([*sorted(backlog.needs(other)), *store.siblings(other)])
         yield {
             **reference(replica, other),
             "commit": (landing or change)["commit"],
+            "bases": [] if landing else change["bases"],
+            "is_stacked": False,
             "by": change["by"],
             "landed_on": landing["branch"] if landing else None,
         }
@@ -146,6 +206,7 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
     change: Change = {
         "repository": args["repository"],
         "base": require_commit(args["base"]),
+        "bases": list(map(require_commit, args["bases"][:BASES_MAX] or [args["base"]])),
         "commit": require_commit(args["commit"]),
         "by": caller_name(context),
     }

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Collection
 from typing import Final, TypedDict
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER, RegisterCell
 from mesh.core.errors import MeshError, NotFound
 from mesh.features.files.fetch import ensure_local
 from mesh.features.files.storage import FileStorage
@@ -19,14 +23,16 @@ from mesh.features.landing.records import (
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED
-from mesh.worknode.files import FileRecord, files_of
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import DELIVERED, delivery_of
+from mesh.worknode.files import CONTENT, META, ROLE, FileRecord, files_of
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 
 #: The largest patch or check output that is returned. Workers attach no larger ones.
 TEXT_BYTES_MAX: Final = 4 * 1024 * 1024
+_ROLES: Final = ("patch", "check")
 
 
 class CheckView(TypedDict):
@@ -56,7 +62,7 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
     task_id = resolve(replica, args["node"])
     change, target = change_of(replica, task_id), target_of(replica, task_id)
     commit = _commit(context, task_id)
-    patch, check = (_latest(context, task_id, role, commit) for role in ("patch", "check"))
+    patch, check = _evidence(context, task_id, commit)
     text, unavailable = None, "no patch is attached; workers attach one only with --land"
     if patch is not None:
         text, unavailable = await _read(context, patch)
@@ -105,10 +111,57 @@ def _commit(context: Context, task_id: WorknodeId) -> str:
     return commit
 
 
-def _latest(context: Context, task_id: WorknodeId, role: str, commit: str) -> FileRecord | None:
-    files = files_of(context.node.replica.store, task_id)
-    matching = (file for file in files if file.role == role and file.meta.get("commit") == commit)
-    return max(matching, key=lambda file: file.created_ms, default=None)
+def _evidence(
+    context: Context, task_id: WorknodeId, commit: str
+) -> tuple[FileRecord | None, FileRecord | None]:
+    """Return the patch of *commit* from the worker that made it, and its check from a lander."""
+    replica = context.node.replica
+    record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
+    delivery = delivery_of(record, state)
+    claimants = {author for author, _ in state.claims}
+    if delivery is None:
+        patch, check = (_latest(replica, task_id, role, {commit}, claimants) for role in _ROLES)
+        return patch, check
+    landers = {author for (author, _), claim in state.claims.items() if claim.hlc > delivery.hlc}
+    if state.result is not None:
+        landers = {replica.author_of(state.result.at)}
+    delivered = delivery.document.get("commit")
+    if commit == delivered:
+        workers = {author for author, attempt in state.claims if attempt == delivery.attempt}
+        workers = workers & {replica.author_of(delivery.dot)} or workers
+        # What is attached later cannot change what reviewers see.
+        patch = _latest(replica, task_id, "patch", {commit}, workers, before=delivery.hlc)
+    else:
+        # An attempt after the delivery, or one that ran at the same time.
+        patch = _latest(replica, task_id, "patch", {commit}, claimants)
+    commits = {commit, str(delivered)} if state.result is not None else {commit}
+    return patch, _latest(replica, task_id, "check", commits, landers)
+
+
+def _latest(
+    replica: Replica,
+    task_id: WorknodeId,
+    role: str,
+    commits: Collection[str],
+    authors: Collection[NodeKey],
+    *,
+    before: float = math.inf,
+) -> FileRecord | None:
+    """Return the last file of *role* on one of *commits* that only one of *authors* has written."""
+
+    def is_authentic(file: FileRecord) -> bool:
+        cells = replica.store.worknodes[file.id].cells
+        written = (cells.get((NS_PLAIN, name, REGISTER)) for name in (CONTENT, ROLE, META))
+        return file.author in authors and all(
+            isinstance(cell, RegisterCell)
+            and replica.author_of(cell.dot) == file.author
+            and cell.hlc < before
+            for cell in written
+        )
+
+    files = files_of(replica.store, task_id)
+    matching = (file for file in files if file.role == role and file.meta.get("commit") in commits)
+    return max(filter(is_authentic, matching), key=lambda file: file.created_ms, default=None)
 
 
 async def _read(context: Context, record: FileRecord) -> tuple[str | None, str]:

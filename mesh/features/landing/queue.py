@@ -16,6 +16,7 @@ from mesh.features.agents.claim_views import (
     work_view,
 )
 from mesh.features.landing import role, stops
+from mesh.features.landing.delivered import DeliveredChange, delivered_change
 from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
@@ -58,7 +59,7 @@ from mesh.worknode.text import from_json, id_text
 QUEUE_MAX: Final = 1_000
 
 
-class QueuedDelivery(WorknodeRef):
+class QueuedDelivery(WorknodeRef, DeliveredChange):
     """
     A delivery that waits to land.
 
@@ -66,7 +67,6 @@ class QueuedDelivery(WorknodeRef):
         key: Identifies its landing in the target's history. It is the same if two workers did the
             task concurrently.
         lander: Who has claimed it; `is_held` means that this is not the caller.
-        after: The prerequisites that must land first.
         is_repair: It is meant to make a failing target pass.
         receipts: The commits for which landers have written a receipt.
     """
@@ -77,7 +77,6 @@ class QueuedDelivery(WorknodeRef):
     needs_check: bool
     is_held: bool
     lander: str | None
-    after: list[str]
     is_repair: bool
     receipts: list[str]
     wait: Wait | None
@@ -109,7 +108,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
 def _queued(
     context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
 ) -> QueuedDelivery:
-    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    replica = context.node.replica
     claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),
@@ -119,11 +118,7 @@ def _queued(
         "needs_check": target["checked"],
         "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
         "lander": None if claim is None else holder_name(context, claim),
-        "after": [
-            id_text(other)
-            for other in sorted(context.node.tasks.needs(task_id))
-            if context.node.tasks.stage(other, now_ms) in {Stage.REVIEW, Stage.LANDING}
-        ],
+        **delivered_change(context, task_id, delivery),
         "is_repair": is_repair(replica, task_id, target["branch"]),
         "receipts": [receipt["commit"] for receipt in receipts_of(replica, task_id)],
         "wait": wait_of(context, task_id),

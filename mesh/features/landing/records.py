@@ -9,11 +9,11 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import UsageError
+from mesh.features.tasks.change import CHANGE
 from mesh.worknode.delivery import LAND, LANDED
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import Json, to_json
 
-CHANGE: Final = "_change"
 COMMITS: Final = "commits"
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -35,10 +35,11 @@ class Target(TypedDict):
 
 
 class Change(TypedDict):
-    """The latest git commit made for a task, and the base commit against which it is diffed."""
+    """A task's latest commit, diffed against `base`: the only one of `bases`, or their merge."""
 
     repository: str | None
     base: str
+    bases: list[str]
     commit: str
     by: str
 
@@ -110,7 +111,8 @@ def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
     if base is None or commit is None:
         return None
     repository, by = commit_in(stored.get("repository")), text_in(stored.get("by")) or "its worker"
-    return {"repository": repository, "base": base, "commit": commit, "by": by}
+    bases = list(filter(commit_in, texts_in(stored.get("bases")))) or [base]
+    return {"repository": repository, "base": base, "bases": bases, "commit": commit, "by": by}
 
 
 def describe(landing: Landing) -> str:

@@ -1,5 +1,5 @@
 """
-File scopes: matching a repository's paths against patterns, and asking git what has changed.
+File scopes: matching a repository's paths against patterns.
 
 Patterns work as in git: `*` and `?` stay within one folder, `**` spans any number of folders, a
 bare name matches at any depth, and a folder matches everything in it.
@@ -13,18 +13,12 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-import trio
-
 from mesh.core.errors import UsageError
 
 #: Patterns per scope, and characters per pattern. Guesses.
 PATTERNS_MAX: Final = 64
 PATTERN_CHARACTERS_MAX: Final = 256
-#: Timeout for git, after which commits go unchecked. A log of several days takes under a second.
-GIT_S: Final = 10.0
 _ANY: Final = "**"
-#: The caller chooses the folder, and a repository's configuration can name programs to run.
-_SAFE_OPTIONS: Final = ("-c", "log.showSignature=false", "-c", "core.fsmonitor=false")
 
 
 def parse_patterns(text: str) -> list[str]:
@@ -97,45 +91,3 @@ def in_repository(folder: str, path: str) -> str | None:
     real = Path(os.path.realpath(absolute))
     root = next((parent for parent in real.parents if (parent / ".git").exists()), None)
     return None if root is None else real.relative_to(root).as_posix()
-
-
-async def committed_files(folder: str, branch: str | None, since_s: int) -> list[str]:
-    """
-    Return the files changed by commits since the Unix time *since_s* on a git branch.
-
-    HEAD is used if *branch* is None or does not exist. The list is empty if *folder* is not in a
-    repository, or if git is not installed.
-    """
-    since = (f"--since=@{since_s}", "--no-merges", "--no-renames", "--format=", "--name-only", "-z")
-    for name in filter(None, (branch, "HEAD")):
-        output = await _git(folder, "log", *since, "--end-of-options", name, "--")
-        if output is not None:
-            names = output.replace("\n", "").split("\0")
-            return sorted({name for name in names if name})
-    return []
-
-
-async def revision(folder: str, branch: str | None) -> str | None:
-    """Return the commit hash of *branch*, falling back to HEAD; None if neither exists."""
-    for name in filter(None, (branch, "HEAD")):
-        args = ("rev-parse", "--verify", "--quiet", "--end-of-options", f"{name}^{{commit}}")
-        output = await _git(folder, *args)
-        if output is not None:
-            return output.strip().splitlines()[-1]
-    return None
-
-
-async def _git(folder: str, *args: str) -> str | None:
-    """Return git's output; None if it fails, is missing or times out."""
-    with trio.move_on_after(GIT_S):
-        try:
-            process = await trio.run_process(
-                ["git", *_SAFE_OPTIONS, "-C", folder, *args],
-                capture_stdout=True,
-                capture_stderr=True,
-                check=False,
-            )
-        except OSError:
-            return None
-        return process.stdout.decode(errors="surrogateescape") if process.returncode == 0 else None
-    return None

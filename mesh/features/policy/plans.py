@@ -25,7 +25,6 @@ from capability.ops import NS_PLAIN, NS_PLAN, NS_SELF, NS_WORK
 from capability.permissions import PLAN
 from crdt.cells import SET
 from crdt.classes import frozen
-from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotFound, PlanViolation, UsageError
 from mesh.core.writes import Create, SetRegister, Write
@@ -33,7 +32,6 @@ from mesh.features.agents.assignment import names_of
 from mesh.features.agents.claim_views import Caller
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.features.policy.file_scopes import (
-    committed_files,
     in_repository,
     is_within,
     parse_patterns,
@@ -290,7 +288,7 @@ async def check_paths(
         # A path is allowed if any of the tasks allows it.
         is_deleted = path in deleted
         violations_by_task = [
-            _first_violation(plans, path, names, is_committed=is_committed, is_deleted=is_deleted)
+            first_violation(plans, path, names, is_committed=is_committed, is_deleted=is_deleted)
             for plans in plans_by_task
         ]
         if all(violations_by_task) and violations_by_task[0] is not None:
@@ -319,7 +317,7 @@ async def _refuse(context: Context, violations: Mapping[str, tuple[Plan, str]]) 
     )
 
 
-def _first_violation(
+def first_violation(
     plans: Sequence[Plan], path: str, names: frozenset[str], *, is_committed: bool, is_deleted: bool
 ) -> tuple[Plan, str] | None:
     for plan in plans:
@@ -355,25 +353,6 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> Non
     except MeshError as error:
         # A member limited to one subtree cannot raise the alert; the change is still refused.
         context.node.log(Log("warning", "plan.not_told", (("error", error.message),)))
-
-
-async def check_commits(context: Context, task: WorknodeId, folder: str | None) -> None:
-    """
-    Check that the git commits made for *task* change only files that it may change.
-
-    This catches edits that bypassed the coding agent's hooks.
-    """
-    replica = context.node.replica
-    if not folder or next(plans_over(replica, task), None) is None:
-        return
-    claim = Caller.of(context).last_claim(replica, replica.store.task_state(task))
-    creation = replica.store.creation(task)
-    assert creation is not None, "it was looked up"
-    since_ms = milliseconds(creation[1].hlc if claim is None else claim.hlc)
-    branch = read_fields(replica, task).register(NS_PLAIN, "branch")
-    branch_name = branch if isinstance(branch, str) else None
-    files = await committed_files(folder, branch_name, since_ms // 1_000)
-    await check_paths(context, files, task)
 
 
 def may_plan(context: Context) -> bool:

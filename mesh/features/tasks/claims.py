@@ -42,6 +42,7 @@ from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.ready import explain, list_ready, offered, offers
+from mesh.features.tasks.stacking import may_stack, stackable
 from mesh.features.voting.voters import claim_writes, voter_names
 from mesh.operations.args import (
     ClaimArgs,
@@ -138,7 +139,7 @@ async def claim_best(
                 if pause:
                     await trio.sleep(pause)
                     await node.settled()
-                await _claim(context, task, options)
+                await _claim(context, task, options, task_filter.stack)
             finally:
                 promised.discard(task)
             if node.beats.links:
@@ -165,9 +166,11 @@ def _select(
     if is_stealing:
         return available.elsewhere()
     waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
-    return available.best(
+    task, pause = available.best(
         waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
     )
+    # Stacked work may have to be redone, so it comes last.
+    return task or next(stackable(context, task_filter), None), pause
 
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
@@ -209,12 +212,14 @@ def lease_ms(context: Context, offline: str | None) -> int:
     return 0 if context.is_person else LEASE_BEATS * context.node.beats.beat_ms
 
 
-async def _claim(context: Context, task_id: WorknodeId, options: ClaimOptions) -> None:
+async def _claim(
+    context: Context, task_id: WorknodeId, options: ClaimOptions, stack: str | None = None
+) -> None:
     """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
     _reject_manually_started(context, task_id)
     _check_budget(context, task_id)
     await submit_claim(
-        context, prepare_claim(context, task_id, options.offline), branch=options.branch
+        context, prepare_claim(context, task_id, options.offline, stack), branch=options.branch
     )
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
@@ -243,7 +248,9 @@ async def submit_claim(
         taking.remove(claim.node)
 
 
-def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) -> ClaimTask:
+def prepare_claim(
+    context: Context, task_id: WorknodeId, offline: str | None, stack: str | None = None
+) -> ClaimTask:
     """Return the write that claims a free task, or takes over one whose lease has expired."""
     replica, backlog = context.node.replica, context.node.tasks
     kind = kind_of(replica.store, task_id)
@@ -264,6 +271,7 @@ def prepare_claim(context: Context, task_id: WorknodeId, offline: str | None) ->
         obstacle
         and not obstacle.may_claim
         and (holder is None or obstacle.reason is WaitReason.DELIVERED)
+        and not may_stack(context, task_id, stack)
     ):
         error = BackPressure if obstacle.reason is WaitReason.SWARM_FULL else Precondition
         why = describe_obstacle(replica, obstacle)

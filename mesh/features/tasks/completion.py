@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
-from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, Precondition
-from mesh.core.writes import FinishTask, Write
+from mesh.core.writes import FinishTask, ReleaseTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -17,11 +16,12 @@ from mesh.features.agents.claim_views import (
     current_delivery,
     work_view,
 )
-from mesh.features.memory.handlers import RememberedView, known_fixes
-from mesh.features.policy.file_scopes import committed_files, revision
-from mesh.features.policy.plans import check_commits
+from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
+from mesh.features.policy import commits
+from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks import early_result
+from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
     already_claimed_error,
@@ -34,17 +34,23 @@ from mesh.features.tasks.claims import (
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.results import store_result
 from mesh.features.tasks.review import accept_delivery, deliver, needs_delivery, override_write
+from mesh.features.tasks.stacking import layers_of
 from mesh.operations.args import (
     DoneArgs,
     FailArgs,
 )
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, FAILED, Step
+from mesh.worknode.text import id_text
+
+#: Of a result that is kept as a comment while its task waits for subtasks.
+_NOTE_CHARACTERS_MAX: Final = 4_000
 
 
 class _FollowUp(TypedDict, total=False):
@@ -79,7 +85,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
         await _override(context, task_id, args["override"], args["result"])
     else:
         _reject_blocked(context, task_id)
-        await check_commits(context, task_id, args["folder"])
+        change = await _checked_change(context, task_id, args)
         if args["commit"] is not None:
             args = {**args, "result": early_result.held_result(context, task_id) or args["result"]}
         elif await early_result.hold(context, task_id, args["result"]):
@@ -87,15 +93,64 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
             if args["claim_next"]:
                 follow_up["next"] = None
             return {**work_view(context, task_id), **follow_up}
-        if not needs_delivery(context, task_id):
+        if subtasks := _open_subtasks(context, task_id):
+            await _wait_for(context, task_id, subtasks, args["result"])
+        elif not needs_delivery(context, task_id):
             await _complete(context, task_id, args["result"], args["offline"])
-        elif (check := await _deliver(context, task_id, args)) is not None:
+        elif (check := await _deliver(context, task_id, args["result"], change)) is not None:
             follow_up["checked_by"] = reference(context.node.replica, check)
     task = work_view(context, task_id)
     if args["claim_next"]:
         options = ClaimOptions(offline=args["offline"])
         follow_up["next"] = await claim_best(context, TaskFilter.of(args), options)
     return {**task, **follow_up}
+
+
+async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs) -> Submitted:
+    """Return the caller's change. Raises PlanViolation if it breaks a plan."""
+    plans = list(plans_over(context.node.replica, task_id))
+    if not plans and not needs_delivery(context, task_id):
+        args = {**args, "folder": None}  # Nothing needs git's answer.
+    change = await submitted(context, task_id, args)
+    deleted: set[str] = set()
+    if args["folder"] and change.commit and any(plan.keep for plan in plans):
+        deleted = await commits.absent(args["folder"], change.commit, change.files)
+    await check_paths(context, change.files, task_id, deleted=deleted)
+    return change
+
+
+def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
+    """Return the subtasks that an agent's task has gained since it was claimed, if still open."""
+    store = context.node.replica.store
+    if context.is_person or not _may_deliver(context, task_id):
+        return []
+    if store.task_state(task_id).is_ended or current_delivery(context.node.replica, task_id):
+        return []
+    awaited = context.node.tasks.prerequisites(task_id)
+    # A delivered subtask lands first in any case, if the task is stacked on it.
+    stacked = {layer.task for layer in layers_of(context, task_id)}
+    return [
+        other
+        for other in awaited
+        if store.parent(other) == task_id
+        and not checked_task(store, other)
+        and id_text(other) not in stacked
+    ]
+
+
+async def _wait_for(
+    context: Context, task_id: WorknodeId, subtasks: list[WorknodeId], result: str | None
+) -> None:
+    """Release a task without using an attempt. It is offered again once *subtasks* have ended."""
+    replica = context.node.replica
+    names = ", ".join(short_id(replica, subtask) for subtask in subtasks[:LISTED_MAX])
+    note = f"This task waited for its subtasks {names}. The result before them: {result or 'none'}"
+    writes: list[Write] = [comment_on(context, task_id, note[:_NOTE_CHARACTERS_MAX])]
+    holder = replica.store.task_state(task_id).holder
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        writes.append(ReleaseTask(task_id))
+    await context.submit(writes)
+    context.warn(f"the task is not done: it is offered again after its open subtasks {names}")
 
 
 def _reject_blocked(context: Context, task_id: WorknodeId) -> None:
@@ -142,18 +197,12 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
         await _complete(context, task_id, text, None, record)
 
 
-async def _deliver(context: Context, task_id: WorknodeId, args: DoneArgs) -> WorknodeId | None:
-    claim = _claim_to_deliver(context, task_id)
-    replica, folder = context.node.replica, args["folder"]
-    commit, files = args["commit"], list(args["files"])
-    if folder and commit is None:
-        branch = read_fields(replica, task_id).register(NS_PLAIN, "branch")
-        branch_name = branch if isinstance(branch, str) else None
-        files = await committed_files(folder, branch_name, milliseconds(claim.hlc) // 1_000)
-        commit = await revision(folder, branch_name)
-    result = await store_result(context, task_id, args["result"])
-    claim = _claim_to_deliver(context, task_id)
-    return await deliver(context, task_id, claim, result, commit=commit, files=files)
+async def _deliver(
+    context: Context, task_id: WorknodeId, text: str | None, change: Submitted
+) -> WorknodeId | None:
+    _claim_to_deliver(context, task_id)
+    result = await store_result(context, task_id, text)
+    return await deliver(context, task_id, _claim_to_deliver(context, task_id), result, change)
 
 
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:

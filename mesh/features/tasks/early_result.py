@@ -45,17 +45,23 @@ async def hold(context: Context, task_id: WorknodeId, result: str | None) -> boo
     The worker process that runs the agent commits them after it exits. Returns True in that case;
     the task then stays claimed until the worker reports the commit.
     """
-    replica = context.node.replica
-    claim = replica.store.task_state(task_id).holder
-    if claim is None or not Caller.of(context).has_made(replica, claim):
-        return False
-    if _stored(context, task_id, claim) is None:
+    claim = context.node.replica.store.task_state(task_id).holder
+    if claim is None or not is_commit_expected(context, task_id):
         return False
     if result and len(result) > RESULT_CHARACTERS_MAX:
         context.warn(f"only the first {RESULT_CHARACTERS_MAX} characters of the result are kept")
     await context.submit([expect_commit(task_id, claim, (result or "")[:RESULT_CHARACTERS_MAX])])
     context.warn("the worker commits and submits the work when this command exits with 0")
     return True
+
+
+def is_commit_expected(context: Context, task_id: WorknodeId) -> bool:
+    """Return whether the caller holds a task whose work a worker has yet to commit."""
+    replica = context.node.replica
+    claim = replica.store.task_state(task_id).holder
+    if claim is None or not Caller.of(context).has_made(replica, claim):
+        return False
+    return _stored(context, task_id, claim) is not None
 
 
 def held_result(context: Context, task_id: WorknodeId) -> str | None:

@@ -45,6 +45,7 @@ class TaskFilter:
             own setting for this.
         repository: The first commit of the caller's git repository, if it is in one.
         repairs: Whether an agent also takes the repair tasks that landers create.
+        stack: A target on whose waiting deliveries the caller may stack a task.
         accept: A further condition on the task's id.
     """
 
@@ -54,6 +55,7 @@ class TaskFilter:
     respect_assignees: bool = False
     repository: str | None = None
     repairs: bool = False
+    stack: str | None = None
     accept: Callable[[WorknodeId], bool] | None = None
 
     @classmethod
@@ -67,6 +69,7 @@ class TaskFilter:
             respect_assignees=args.get("respect_assignees") is True,
             repository=repository if isinstance(repository, str) else None,
             repairs=args.get("repairs") is True,
+            stack=stack if isinstance(stack := args.get("stack"), str) else None,
         )
 
 

@@ -46,6 +46,7 @@ from mesh.features.policy.gates import (
     required_verdicts,
 )
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
 from mesh.operations.context import Context
@@ -73,7 +74,7 @@ from mesh.worknode.view import WorknodeSummary
 
 #: The register by which validators of 0.1.0 find the task that a check verifies.
 CHECKS: Final = "_checks"
-#: Files listed per delivery, so that they fit in one field. A larger change is measured whole.
+#: Files listed per delivery, so that they fit in one field. Gates ask git for the rest.
 FILES_MAX: Final = 200
 #: Of the findings of one verdict, so that four bytes each stay below a field's limit.
 FINDINGS_CHARACTERS_MAX: Final = 7_000
@@ -93,6 +94,7 @@ class GateCheck(TypedDict):
     is_check: bool
     gates: list[NamedGate]
     commit: str | None
+    bases: list[str]
     files: list[str]
 
 
@@ -133,9 +135,7 @@ async def deliver(
     task_id: WorknodeId,
     claim: Step,
     result: Value,
-    *,
-    commit: str | None,
-    files: Sequence[str],
+    change: Submitted,
 ) -> WorknodeId | None:
     """
     Submit a task's result for review or merging, and release the claim.
@@ -146,8 +146,10 @@ async def deliver(
     document = {
         "attempt": claim.attempt,
         "by": caller_name(context),
-        "commit": commit,
-        "files": list(files) if len(files) <= FILES_MAX else [],
+        "commit": change.commit,
+        "bases": change.bases,
+        "names": change.names,
+        "files": change.files if len(change.files) <= FILES_MAX else [],
         "needs": sorted(required),
     }
     writes: list[Write] = [
@@ -374,6 +376,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
         "is_check": task_id != target,
         "gates": [{"name": gate.name, **gate.rules} for gate in gates if gate.needs_check],
         "commit": None if is_stale else document.get("commit"),
+        "bases": document.get("bases") or [],
         "files": document.get("files") or [],
     }
 

@@ -140,7 +140,7 @@ _STEPS: Final = (
                 "task's work before it is merged and pushed."
             ),
         ),
-        answer="`branch, change, prerequisites`",
+        answer="`branch, change, prerequisites, former_bases, waits_for, is_refused`",
     ),
     _write(
         "change_record",
@@ -154,13 +154,24 @@ _STEPS: Final = (
             "The git commit that the work is based on, and is compared with in diffs.",
             required=True,
         ),
+        Argument("bases", "texts", default=(), help="The commits that `base` merges, if several."),
         _text("commit", "The latest git commit of the agent's work on the task.", required=True),
         Argument(
             "notes",
             bytes_max=12_000,
             help="Text to append to the result summary that the agent reported.",
         ),
-        answer="`repository, base, commit, by`",
+        answer="`repository, base, bases, commit, by`",
+    ),
+    _read(
+        "change_check",
+        "delivered:check",
+        "Check the files that a delivery would land against its task's plans.",
+        "`violations`",
+        _TASK,
+        Argument("files", "texts", default=(), help="Changed files, from the repository's root."),
+        Argument("deleted", "texts", default=(), help="Those of them that are deleted."),
+        Argument("count", "int", default=0, least=0, help="The number of all changed files."),
     ),
     _read(
         "landing_queue",

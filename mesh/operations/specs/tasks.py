@@ -71,6 +71,12 @@ _REPAIRS: Final = Argument(
     is_cli_argument=False,
     help="Offer an agent the repair tasks of failing targets too.",
 )
+_STACK: Final = Argument(
+    "stack",
+    bytes_max=256,
+    is_cli_argument=False,
+    help="Also claim a task whose prerequisites only wait to land on this git branch.",
+)
 _LIMIT: Final = Argument(
     "limit",
     "int",
@@ -104,6 +110,7 @@ _READY: Final = Operation(
         _CHECKS,
         _RESPECT,
         _REPAIRS,
+        _STACK,
         _REPOSITORY,
         _LIMIT,
         _OFFLINE,
@@ -297,7 +304,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _REPOSITORY),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _STACK, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "

@@ -12,17 +12,23 @@ from attrs import define, evolve, field
 
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.git import evidence, local_files, publishing
+from mesh.worker.git import completeness, conflicts, evidence, local_files, publishing
+from mesh.worker.git.change import Change, bases_of, below, tips_of
 from mesh.worker.git.checkpoints import Checkpoints
 from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.remote import Remote
-from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
-from mesh.worker.git.worktree import unresolved_files
+from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch
+from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
 #: `WORKED/TASK` is the commit that this clone last recorded on a task.
 WORKED: Final = "refs/mesh/worked"
 _NOTES_CHARACTERS_MAX: Final = 3_000
+
+
+def target_reference(remote: Remote) -> str:
+    """Return the remote-tracking ref of the target."""
+    return f"refs/remotes/{remote.via}/{remote.branch}"
 
 
 @define
@@ -31,7 +37,7 @@ class GitCheckout:
     The git worktree in which one attempt at a task runs; implements `Checkout`.
 
     Attributes:
-        base: The commit against which the task's change is diffed.
+        start: The task's change when the attempt started.
         briefing: Notes on the worktree's state, for the agent's prompt.
         conflicts: The files that had conflicts when the attempt started.
         resources: Holds the task's lock until the attempt has finished.
@@ -39,7 +45,7 @@ class GitCheckout:
 
     assignment: Assignment
     branch: TaskBranch
-    base: str
+    start: Change
     identity: str | None
     remote: Remote | None
     briefing: str
@@ -53,6 +59,10 @@ class GitCheckout:
     @property
     def folder(self) -> Path:
         return self.branch.worktree.folder
+
+    @property
+    def base(self) -> str:
+        return self.start.base
 
     @property
     def environment(self) -> Mapping[str, str]:
@@ -74,7 +84,7 @@ class GitCheckout:
                 if commit := self._checkpoints.publish(
                     remote, client, self._task, self.branch, self.base
                 ):
-                    client.call("change_record", self._record(commit, ""))
+                    client.call("change_record", self._record(self._change(commit), ""))
             except MeshError as error:
                 self._report("no checkpoint", error)
 
@@ -93,29 +103,24 @@ class GitCheckout:
 
     def _finish(self, report: Report) -> Report:
         branch, repository = self.branch, self.branch.repository
-        commit = branch.commit()
-        branch.close()
-        common = repository.git.run("merge-base", self.base, commit).output.strip() or self.base
-        files = repository.changed_files(common, commit)
+        change = self._change(branch.commit(self.base))
+        commit, files = change.commit, change.files()
         if report.outcome is Outcome.DONE:
-            if unresolved := unresolved_files(repository, common, commit):
-                text = f"conflict markers are left in {name_files(unresolved)}"
-                report = evolve(report, outcome=Outcome.TASK_FAILED, text=text)
-            elif branch.stranded:
-                text = f"work on the branch {branch.stranded} conflicts with the task's branch"
-                report = evolve(report, outcome=Outcome.TASK_FAILED, text=text)
+            if problems := self._problems(change):
+                report = evolve(report, outcome=Outcome.TASK_FAILED, text="\n".join(problems))
             elif not files:
                 branch.notes.append("No changes.")
+        branch.close()
         if self.remote is not None and commit != self.base:
             self._publish(self.remote, commit)
             if report.outcome is Outcome.DONE and files:
                 evidence.attach_patch(
-                    repository, self.assignment.client, self._task, common, commit
+                    repository, self.assignment.client, self._task, change.base, commit
                 )
         notes = "\n".join(branch.notes)
         for note in branch.notes:
             self.assignment.client.echo(f"{self.assignment.task['short']}: {note}")
-        record = Call("change_record", {**self._record(commit, notes), "base": common})
+        record = Call("change_record", self._record(change, notes))
         if report.outcome is Outcome.DONE:
             report = evolve(report, text="\n\n".join(filter(None, (report.text.rstrip(), notes))))
         listed = [valid_unicode(name) for name in files] if len(files) <= ITEMS_MAX else None
@@ -126,6 +131,39 @@ class GitCheckout:
             records=report.records if report.outcome is Outcome.LOST else (*report.records, record),
         )
 
+    def _change(self, commit: str) -> Change:
+        """Measure *commit*, into which the command may have merged newer work of others."""
+        repository, start = self.branch.repository, self.start
+        if self.remote is None:
+            foreign = list(filter(None, map(repository.resolve, ("HEAD", "@{upstream}"))))
+        else:
+            foreign = tips_of(repository, target_reference(self.remote))
+        bases = bases_of(repository, commit, (*start.bases, *foreign))
+        if bases != start.bases:
+            # The task's own commits stay its change even if the command has pushed them.
+            own = repository.git("rev-list", start.commit, "--not", *start.bases, "--").split()
+            made = self.branch.worktree.commits_made().union(own)
+            bases = bases_of(repository, commit, (*start.bases, *below(repository, bases, made)))
+        return start.continued(commit, bases)
+
+    def _problems(self, change: Change) -> list[str]:
+        """Return why the work is not finished, although the command says so."""
+        branch, worktree = self.branch, self.branch.worktree
+        if branch.stranded:
+            return [branch.stranded]
+        problems = []
+        if marked := conflicts.marked_in(change):
+            problems.append(f"conflict markers are left in {name_files(marked)}")
+        recorded = conflicts.recorded(branch.repository, change.commit)
+        if unmerged := [path for path in recorded if path not in marked]:
+            problems.append(
+                f"a conflict is unresolved in {name_files(unmerged)}; choose the content, then "
+                "run `git add` or `git rm`"
+            )
+        if self.remote is not None and worktree.is_usable() and branch.opening is not None:
+            problems += completeness.gaps(worktree, change, branch.opening.modified)
+        return problems
+
     def _publish(self, remote: Remote, commit: str) -> None:
         """Send the task's *commit* to *remote*; if that fails, mark it to be sent later."""
         try:
@@ -133,15 +171,22 @@ class GitCheckout:
         except MeshError as error:
             self._report("not published yet", error)
 
-    def _record(self, commit: str, notes: str) -> dict[str, Any]:
+    def _record(self, change: Change, notes: str) -> dict[str, Any]:
         """
-        Return the arguments of the operation that records *commit* on the task.
+        Return the arguments of the operation that records *change* on the task.
 
         A local git ref also notes that this clone made the commit.
         """
-        self.branch.repository.set_reference(f"{WORKED}/{self._task[:ID_CHARACTERS]}", commit)
-        change = {"repository": self.identity, "base": self.base, "commit": commit}
-        return {"node": self._task, **change, "notes": notes[:_NOTES_CHARACTERS_MAX] or None}
+        worked = f"{WORKED}/{self._task[:ID_CHARACTERS]}"
+        self.branch.repository.set_reference(worked, change.commit)
+        return {
+            "node": self._task,
+            "repository": self.identity,
+            "base": change.base,
+            "bases": list(change.bases) if len(change.bases) > 1 else None,
+            "commit": change.commit,
+            "notes": notes[:_NOTES_CHARACTERS_MAX] or None,
+        }
 
     @property
     def _task(self) -> str:

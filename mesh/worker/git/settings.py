@@ -43,6 +43,7 @@ class GitSettings:
     setup: str | None = None
     check_jobs: int = 1
     squash: bool = False
+    stack: bool = False
     repair: bool = True
 
     def __attrs_post_init__(self) -> None:
@@ -134,4 +135,5 @@ class GitSettings:
             return workspace, None
         lander = self.lander(repository, shell, under=under)
         workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
+        workspace.stacks = self.stack
         return workspace, LandingJob(lander)

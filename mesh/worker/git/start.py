@@ -2,37 +2,47 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from attrs import frozen
 
 from mesh.core.errors import Unavailable
-from mesh.worker.git.checkout import WORKED
+from mesh.worker.git.change import Change, tips_of
+from mesh.worker.git.checkout import WORKED, target_reference
 from mesh.worker.git.remote import VIA_MESH, Remote
-from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, branch_of, prefix_of
+from mesh.worker.git.repository import Repository
+from mesh.worker.git.task_branch import (
+    ID_CHARACTERS,
+    Addition,
+    TaskBranch,
+    branch_of,
+    one_line,
+    prefix_of,
+)
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Assignment
 
 if TYPE_CHECKING:
-    from mesh.features.landing.changes import StartingPoint
+    from mesh.features.landing.changes import Prerequisite, StartingPoint
 
 
 @frozen
 class Start:
     """
-    How to set up a task's git worktree: its branch, start commit and commits to merge in.
+    How to set up a task's worktree.
 
     Attributes:
-        merges: The target branch's tip and the dependencies' commits, each with a description.
-        base: The commit against which the task's change is diffed; None for HEAD after *merges*.
-        is_continued: Whether *commit* contains the work of an earlier attempt.
+        additions: What to bring into *commit*, in order.
+        foreign: The commits whose history is not the task's work.
+        earlier: The work of an earlier attempt, if it is continued.
     """
 
     branch: TaskBranch
     commit: str
-    merges: dict[str, str]
-    base: str | None
-    is_continued: bool
+    additions: list[Addition]
+    foreign: list[str]
+    earlier: str | None = None
 
 
 def plan_start(
@@ -44,44 +54,118 @@ def plan_start(
     Raises Unavailable if the commit of one of its dependencies is missing.
     """
     repository, client, task = worktree.repository, assignment.client, assignment.task
-    merges: dict[str, str] = {}
-    is_current = False
+    if awaited := starting_point["waits_for"]:
+        raise Unavailable(f"it builds on {awaited}, which is no longer about to land")
+    prerequisites = starting_point["prerequisites"]
     if remote is None:
         origin = repository.head()
     else:
         try:
-            origin, is_current = remote.fetch(client), remote.via != VIA_MESH
+            origin = remote.fetch(client)
         except Unavailable:
             origin = remote.known_tip()
-        merges[origin] = remote.branch
-    for prerequisite in starting_point["prerequisites"]:
-        commit = prerequisite["commit"]
-        if remote is not None and is_current and prerequisite["landed_on"] == remote.branch:
-            continue  # The server's branch has it, even if a person has rewritten the commit.
-        if not (
-            remote.obtain(client, prerequisite["id"], commit) if remote else repository.has(commit)
-        ):
-            raise Unavailable(
-                f"commit {commit[:12]} of the dependency {prerequisite['short']} is not in "
-                f"{repository.top}",
-                hint=f"fetch it from the machine of {prerequisite['by']}; workers with --land "
-                "exchange commits by themselves",
-            )
-        merges[commit] = f"prerequisite {prerequisite['short']}: {prerequisite['title']}"
+        else:
+            # The server's branch has these, even if a person has rewritten their commits.
+            landed = {remote.branch} if remote.via != VIA_MESH else set()
+            prerequisites = [other for other in prerequisites if other["landed_on"] not in landed]
+    for prerequisite in prerequisites:
+        _obtain(repository, remote, assignment, prerequisite)
     named = (
         starting_point["branch"] if repository.is_branch_name(starting_point["branch"]) else None
     )
-    branch = TaskBranch(worktree, _branch_name(worktree, remote, assignment, named), task["title"])
+    name = _branch_name(worktree, remote, assignment, named)
+    branch = TaskBranch(worktree, name, task["title"], is_published=remote is not None)
     branch.recover()
     earlier = _earlier_work(branch, remote, assignment, starting_point, named)
-    base = origin if remote is not None else None
-    if remote is None and earlier is not None:
-        recorded = starting_point["change"] and starting_point["change"]["base"]
-        base = recorded if recorded and repository.has(recorded) else None
-    is_continued = earlier is not None and not repository.contains(origin, earlier)
-    return Start(
-        branch, earlier if earlier and is_continued else origin, merges, base, is_continued
+    if earlier is not None and repository.contains(origin, earlier):
+        earlier = None
+    if remote is not None:
+        return _on_target(
+            branch, remote, origin, earlier, {**starting_point, "prerequisites": prerequisites}
+        )
+    recorded = starting_point["change"]
+    foreign = [origin, *(other["commit"] for other in prerequisites)]
+    if recorded is not None:
+        foreign += recorded["bases"]
+    elif earlier is not None and not name.startswith(prefix_of(task["id"])):
+        foreign.append(earlier)  # What the user's branch had before is not this task's work.
+    return Start(branch, earlier or origin, list(map(_merge_of, prerequisites)), foreign, earlier)
+
+
+def _obtain(
+    repository: Repository, remote: Remote | None, assignment: Assignment, other: Prerequisite
+) -> None:
+    commit = other["commit"]
+    if not (
+        remote.obtain(assignment.client, other["id"], commit) if remote else repository.has(commit)
+    ):
+        raise Unavailable(
+            f"commit {commit[:12]} of the dependency {other['short']} is not in {repository.top}",
+            hint=f"fetch it from the machine of {other['by']}; workers with --land "
+            "exchange commits by themselves",
+        )
+
+
+def _merge_of(other: Prerequisite) -> Addition:
+    return Addition(
+        other["commit"], one_line(f"Merge prerequisite {other['short']}: {other['title']}")
     )
+
+
+def _on_target(
+    branch: TaskBranch, remote: Remote, tip: str, earlier: str | None, starting_point: StartingPoint
+) -> Start:
+    """Plan the start of a task that is to land on the target, which is at *tip*."""
+    repository, prerequisites = branch.repository, starting_point["prerequisites"]
+    bases = [
+        other
+        for other in prerequisites
+        if other["is_stacked"] or other["landed_on"] == remote.branch
+    ]
+    foreign = [tip, *(other["commit"] for other in bases)]
+    additions = [Addition(tip, f"Merge {remote.branch}"), *map(_merge_of, bases)]
+    carried = [other for other in prerequisites if other not in bases]
+    additions += _carried(repository, carried, foreign, earlier)
+    if earlier is None:
+        return Start(branch, tip, additions, foreign)
+    recorded = starting_point["change"]
+    # An attempt without --land starts from the user's HEAD, and records nothing if it is killed.
+    unrecorded = [repository.head()] if earlier == branch.tip() else []
+    former = [
+        *(recorded["bases"] if recorded else unrecorded),
+        *starting_point["former_bases"],
+        *tips_of(repository, target_reference(remote)),
+    ]
+    change = Change.measure(repository, earlier, (*foreign, *former))
+    is_refused = starting_point["is_refused"]
+    if change is not None and change.base == earlier:
+        return Start(branch, tip, additions, foreign)
+    if change is None or (change.rests_on(foreign) and not is_refused):
+        return Start(branch, earlier, additions, foreign, earlier)
+    replay = Addition(change, one_line(branch.title) or "Earlier work", is_committed=not is_refused)
+    return Start(branch, tip, [*additions, replay], foreign, earlier)
+
+
+def _carried(
+    repository: Repository, others: list[Prerequisite], foreign: list[str], earlier: str | None
+) -> Iterator[Addition]:
+    """
+    Yield the work of completed prerequisites that will not land on the target by themselves.
+
+    It becomes part of the task's change. Their bases do not: those may be the user's own commits.
+    """
+    known = list(foreign)
+    for other in reversed(others):
+        merge = _merge_of(other)
+        change = Change.measure(repository, other["commit"], other["bases"])
+        if change is None or change.rests_on(known):
+            known.append(other["commit"])
+            yield merge
+            continue
+        mark = f"Replayed from {change.commit}."
+        search = ("rev-list", "--max-count=1", "--fixed-strings", f"--grep={mark}")
+        if earlier is None or not repository.git(*search, earlier, "--not", *foreign, "--"):
+            yield Addition(change, f"{merge.message}\n\n{mark}")
 
 
 def _branch_name(
@@ -114,9 +198,10 @@ def _earlier_work(
     repository, task = branch.repository, assignment.task["id"]
     candidates = [branch.tip()]
     if named is not None:
-        candidates += repository.references(
-            f"refs/heads/{named}", f"refs/remotes/*/{named}"
-        ).values()
+        # Anyone who can edit the task can name a branch, so only a published one may be landed.
+        places = ("heads", "remotes/*") if remote is None else (f"remotes/{remote.via}",)
+        found = repository.references(*(f"refs/{place}/{named}" for place in places))
+        candidates += [commit for name, commit in found.items() if name.endswith(f"/{named}")]
     recorded = starting_point["change"] and starting_point["change"]["commit"]
     # What this clone has recorded itself is at most as new as its own branch.
     is_own = branch.tip() and recorded == repository.resolve(f"{WORKED}/{task[:ID_CHARACTERS]}")

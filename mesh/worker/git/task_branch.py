@@ -7,22 +7,23 @@ Nothing here discards work. What cannot go on the task's branch is kept on a bra
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
-from attrs import define, evolve, field
+from attrs import define, evolve, field, frozen
 
-from mesh.worker.git import local_files
-from mesh.worker.git.process import MECHANICAL, valid_unicode
+from mesh.worker.git import completeness, conflicts, local_files
+from mesh.worker.git.change import Change
+from mesh.worker.git.conflicts import Unmerged
+from mesh.worker.git.opening import Opening
+from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.git.worktree import name_files as name_files  # noqa: PLC0414 - re-exported
 
 #: Characters of a task's id by which its branches and its folder are named.
 ID_CHARACTERS: Final = 8
 _SLUG_CHARACTERS: Final = 40
-#: File names in one message.
-_NAMES_MAX: Final = 20
-_GITLINK: Final = "160000"
 
 
 def prefix_of(task_id: str) -> str:
@@ -42,9 +43,19 @@ def one_line(title: str) -> str:
     return " ".join("".join(c if c.isprintable() else " " for c in title).split())[:200]
 
 
-def name_files(paths: Sequence[str]) -> str:
-    more = f" and {len(paths) - _NAMES_MAX} more" if len(paths) > _NAMES_MAX else ""
-    return valid_unicode(", ".join(paths[:_NAMES_MAX])) + more
+@frozen
+class Addition:
+    """
+    Work to bring into a task's branch before its command runs.
+
+    Attributes:
+        work: A commit to merge, or a change to replay without its bases.
+        is_committed: False leaves a replayed change in the files, and out of the history.
+    """
+
+    work: str | Change
+    message: str
+    is_committed: bool = True
 
 
 @define
@@ -54,15 +65,19 @@ class TaskBranch:
 
     Attributes:
         notes: Messages for the task's result on what was done besides the agent's own commits.
-        stranded: A branch with work of this attempt that could not be merged into the task's.
+        is_published: Whether the branch leaves this machine.
+        stranded: Why work of this attempt is not on the task's branch, if any is not.
     """
 
     worktree: Worktree
     name: str
     title: str
+    is_published: bool = False
     notes: list[str] = field(factory=list)
     stranded: str | None = None
-    _opened_at: str | None = None
+    opening: Opening | None = None
+    #: Conflicts that are unresolved, but that the index does not list at the moment.
+    _carried: Unmerged = field(factory=dict)
 
     @property
     def repository(self) -> Repository:
@@ -76,6 +91,7 @@ class TaskBranch:
         worktree = self.worktree
         if (directory := worktree.git_directory()) is not None and worktree.is_usable():
             (directory / "index.lock").unlink(missing_ok=True)
+            self.opening = Opening.read(worktree)
             self.commit()
             self.stranded = None
             return
@@ -96,37 +112,61 @@ class TaskBranch:
         if self.worktree.is_usable():
             self._switch(start)
         else:
-            self.worktree.add(start, self.name)
+            (self._tolerant() if start == tip else self.worktree).add(start, self.name)
 
-    def merge(self, commits: Mapping[str, str]) -> list[str]:
+    def build(self, additions: Sequence[Addition], earlier: str | None) -> list[str]:
         """
-        Merge *commits* (descriptions by id) into the task's branch; return conflicting files.
+        Bring *additions* into the task's branch; return the files that have conflicts.
 
-        The last merge stays in progress if it conflicts. Earlier ones are committed with their
-        conflict markers, because git can only have one merge in progress.
+        These include the conflicts that *earlier*, the last attempt's commit, left unresolved. The
+        last merge stays in progress if it conflicts. Those before it are committed as they are,
+        because git can only have one merge in progress.
         """
-        conflicts: list[str] = []
-        is_merging = False
-        for commit, description in commits.items():
-            if self.repository.contains(self.worktree.head(), commit):
+        self._carried = conflicts.recorded(self.repository, earlier) if earlier else {}
+        found: list[str] = []
+        for addition in additions:
+            work, message = addition.work, addition.message
+            if isinstance(work, str) and self.repository.contains(self.worktree.head(), work):
                 continue
-            if is_merging:
-                self._switch(self._snapshot("Merge with unresolved conflicts")[0])
-            found = self.worktree.merge(commit, f"Merge {one_line(description)}", "--ff")
-            conflicts += [path for path in found if path not in conflicts]
-            is_merging = bool(found)
-        self._opened_at = self.worktree.head()
-        return conflicts
+            if found:
+                self._commit_files("Merge with unresolved conflicts")
+            if isinstance(work, str):
+                found = self.worktree.merge(work, message, "--ff", "--no-commit", "--no-squash")
+            else:
+                found = self.worktree.apply(work.base, work.commit)
+            if not found and addition.is_committed:
+                self._commit_files(message)
+            elif not found:
+                self.worktree.git("reset", "--quiet")
+        conflicts.restore(self.worktree, self._carried)
+        found, self._carried = sorted({*found, *self._carried}), {}
+        branches = self.repository.references("refs/heads/")
+        users = [name for name in branches if not name.startswith("refs/heads/mesh/")]
+        modified = self.opening.modified if self.opening else []
+        self.mark(Opening(self.worktree.head(), users, modified))
+        return found
+
+    def mark(self, opening: Opening) -> None:
+        self.opening = opening
+        opening.write(self.worktree)
 
     def snapshot(self) -> str:
-        """Return a commit of the worktree's current files, leaving HEAD and the index unchanged."""
-        return self._snapshot(f"Checkpoint: {one_line(self.title)}")[0]
+        """
+        Return a commit of the worktree's current files, leaving HEAD and the index unchanged.
 
-    def commit(self) -> str:
+        Raises GitError if it must not be published.
+        """
+        commit = self._snapshot(f"Checkpoint: {one_line(self.title)}")[0]
+        if reason := self._borrowing(commit):
+            raise GitError(reason)
+        return commit
+
+    def commit(self, base: str | None = None) -> str:
         """
         Commit all work in the worktree to the task's branch, and return the branch's new tip.
 
         Work on a detached HEAD or another branch is merged in; if it conflicts, see `stranded`.
+        Repositories that were created since *base* are committed as files.
         """
         tip = self.tip()
         if not self.worktree.is_usable() and tip is not None:
@@ -134,6 +174,8 @@ class TaskBranch:
                 f"The command removed or damaged its worktree {self.worktree.folder}."
             )
             return tip
+        if base is not None:
+            self.notes += completeness.absorb_repositories(self.worktree, base)
         for path in local_files.remove_copies(self.worktree):
             self.notes.append(f"An edited copy of local settings was not committed: {path}")
         is_attached = self._is_attached()
@@ -141,6 +183,15 @@ class TaskBranch:
         if files:
             self.notes.append(f"Committed leftover changes to {self.name}: {name_files(files)}")
         self.worktree.git.run("rebase", "--quit")
+        if self.opening is not None and (reason := self._borrowing(commit, tip)):
+            # Not a name under mesh/, which a later attempt could be told to continue.
+            kept = f"unpublished/{self.name}-{commit[:12]}"
+            self.repository.set_reference(f"refs/heads/{kept}", commit)
+            self._tolerant().switch(commit)
+            self._switch(self.opening.commit)
+            self.stranded = f"{reason}. Merge only published commits, such as a remote's branch"
+            self.notes.append(f"This attempt's work stays in this clone, on the branch {kept}.")
+            return self.opening.commit
         if is_attached or tip is None or self.repository.contains(commit, tip):
             self._switch(commit)
             return commit
@@ -149,11 +200,14 @@ class TaskBranch:
         self.repository.set_reference(f"refs/heads/{saved}", commit)
         self._switch(commit, branch=saved)
         self._switch(tip)
-        if self.worktree.merge(commit, "Merge work from outside the task's branch", "--ff"):
+        message = "Merge work from outside the task's branch"
+        if self.worktree.merge(commit, message, "--ff", "--no-commit", "--no-squash"):
             self._switch(tip)
-            self.stranded = saved
+            self.stranded = f"work on the branch {saved} conflicts with the task's branch"
             self.notes.append(f"Work that conflicts with {self.name} is on the branch {saved}.")
         else:
+            self._carried = conflicts.recorded(self.repository, commit)
+            self._commit_files(message)
             self.repository.git("update-ref", "-d", f"refs/heads/{saved}")
         return self.worktree.head()
 
@@ -176,10 +230,22 @@ class TaskBranch:
         """
         git = self.worktree.git
         status = git.paths("status", "--porcelain", "-unormal", "--ignore-submodules=none")
-        raw = git.paths("diff-tree", "-r", self._opened_at or "HEAD", "HEAD")
-        changes = zip(raw[::2], raw[1::2], strict=True)
-        moved = [path for modes, path in changes if modes.split()[1] == _GITLINK]
+        opened_at = self.opening.commit if self.opening else "HEAD"
+        moved = completeness.moved_pointers(self.worktree, opened_at, "HEAD")
         return sorted({*(entry[3:] for entry in status), *moved})
+
+    def _borrowing(self, *commits: str | None) -> str | None:
+        """Return why *commits* must stay local, if they contain the user's unpublished commits."""
+        for commit in filter(None, commits) if self.is_published else ():
+            if self.opening and (borrowed := self.opening.borrowed(self.worktree, commit)):
+                names = ", ".join(found[:12] for found in borrowed)
+                return f"the work contains unpublished commits of a local branch: {names}"
+        return None
+
+    def _commit_files(self, message: str) -> None:
+        commit, _ = self._snapshot(message)
+        self._carried = conflicts.recorded(self.repository, commit)
+        self._switch(commit)
 
     def _snapshot(self, message: str) -> tuple[str, list[str]]:
         """
@@ -190,13 +256,15 @@ class TaskBranch:
         git = self.repository.git.using(**local_files.environment(self.worktree))
         worktree = evolve(self.worktree, repository=evolve(self.repository, git=git))
         head, tree = worktree.head(), worktree.write_tree()
-        merging = worktree.git.run("rev-parse", "-q", "--verify", "MERGE_HEAD").output.split()
+        merging = worktree.merging()
         files = self.repository.changed_files(head, tree)
-        if not files and not merging:
+        unresolved = {**self._carried, **conflicts.unresolved(worktree, tree)}
+        if not files and not merging and unresolved == conflicts.recorded(self.repository, head):
             return head, []
         if merging:
             files = _common(files, self.repository.changed_files(merging[0], tree))
-        return self.repository.commit_tree(tree, [head, *merging], f"{message}\n"), files
+        message = f"{message}\n{conflicts.trailers(unresolved)}"
+        return self.repository.commit_tree(tree, [head, *merging], message), files
 
     def _is_attached(self) -> bool:
         return self.worktree.git.run("symbolic-ref", "HEAD").output == f"refs/heads/{self.name}\n"
@@ -207,9 +275,12 @@ class TaskBranch:
 
         Uncommitted changes are discarded, so they must have been saved.
         """
-        arguments = ("checkout", "--quiet", "--force", "-B", branch or self.name, commit, "--")
-        with self.repository.lock("worktrees"):
-            self.worktree.git(*MECHANICAL, *arguments)
+        self._tolerant().switch(commit, branch or self.name)
+
+    def _tolerant(self) -> Worktree:
+        """Return the worktree for checking out own work, which may have a dangling LFS pointer."""
+        git = self.repository.git.using(GIT_LFS_SKIP_DOWNLOAD_ERRORS="1")
+        return evolve(self.worktree, repository=evolve(self.repository, git=git))
 
     def _save(self, commit: str) -> None:
         saved = f"{self.name}.saved-{commit[:12]}"

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from attrs import frozen
 
+from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker.git import conflicts
+from mesh.worker.git.change import Change
+from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import name_files
-from mesh.worker.git.worktree import unresolved_files
+from mesh.worker.git.task_branch import one_line
+from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:
@@ -44,25 +49,68 @@ class OnTarget:
 
 
 def vet(
-    client: Client,  # noqa: ARG001
-    repository: Repository,
-    delivery: QueuedDelivery,
-    tip: str,
+    client: Client, repository: Repository, delivery: QueuedDelivery, tip: str
 ) -> Vetted | Rejected | Unchanged | OnTarget:
     """Decide what to merge onto *tip* for *delivery*, whose commit this clone has."""
+    change = _mergeable(repository, delivery, tip)
+    if not isinstance(change, Change):
+        return change
+    files = change.files()
+    if not files:
+        return Unchanged()
+    if violations := _violations(client, delivery["id"], files, set(change.deleted())):
+        return Rejected(f"plan_violation: {'; '.join(violations)}")
+    return Vetted(change.commit, change.base, tuple(files))
+
+
+def predict(repository: Repository, delivery: QueuedDelivery, tip: str) -> str | None:
+    """Return the commit that another lander will merge for *delivery*, if it can be known here."""
+    if repository.has(delivery["commit"]):
+        with suppress(GitError):
+            if isinstance(change := _mergeable(repository, delivery, tip), Change):
+                return change.commit
+    return None
+
+
+def _mergeable(
+    repository: Repository, delivery: QueuedDelivery, tip: str
+) -> Change | Rejected | Unchanged | OnTarget:
+    """Return what *tip* would gain from a delivery: a change whose bases are in its history."""
     commit = delivery["commit"]
     if commit is None:
         return Rejected("it was delivered without a commit")
-    common = repository.git.run("merge-base", tip, commit).output.strip()
-    if not common:
+    if delivery["stale"]:
+        return Rejected(delivery["stale"], "stale")
+    if repository.contains(tip, commit):
+        pushed = Change.measure(repository, commit, delivery["bases"])
+        return OnTarget() if pushed and pushed.files() else Unchanged()
+    change = Change.measure(repository, commit, (tip, *delivery["bases"]))
+    if change is None:
         return Rejected(f"commit {commit[:12]} has no history in common with the target")
-    if common == commit:
-        return Unchanged()
-    if unresolved := unresolved_files(repository, common, commit):
+    if unresolved := conflicts.left_in(change):
         return Rejected(f"conflict markers are left in {name_files(unresolved)}")
-    return Vetted(commit, common, tuple(repository.changed_files(common, commit)))
+    if change.rests_on([tip]):
+        return change
+    replayed = change.replayed(tip, f"{one_line(delivery['title'])}\n\nReplayed from {commit}.\n")
+    cause = "a commit that it builds on is no longer on the target"
+    if isinstance(replayed, list):
+        names = tuple(map(valid_unicode, replayed))
+        return Rejected(f"{cause}, and it conflicts in {name_files(names)}", "stale", names)
+    if delivery["is_reviewed"] and not replayed.has_same_patch(change):
+        return Rejected(f"{cause}, and its patch is no longer the one that was approved", "stale")
+    return replayed
 
 
-def predict(repository: Repository, delivery: QueuedDelivery, tip: str) -> str | None:  # noqa: ARG001
-    """Return the commit that another lander will merge for *delivery*, if it can be known here."""
-    return delivery["commit"] if repository.has(delivery["commit"]) else None
+def _violations(client: Client, task: str, files: list[str], deleted: set[str]) -> list[str]:
+    """Check the plans again: they may have changed, and the deliverer's node may be older."""
+    for at in range(0, len(files), ITEMS_MAX):
+        names = files[at : at + ITEMS_MAX]
+        arguments = {
+            "node": task,
+            "files": [valid_unicode(name) for name in names],
+            "deleted": [valid_unicode(name) for name in names if name in deleted],
+            "count": len(files),
+        }
+        if violations := client.call("change_check", arguments)["violations"]:
+            return violations
+    return []

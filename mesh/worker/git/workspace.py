@@ -6,20 +6,21 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, Final
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from mesh.core.errors import Unavailable
-from mesh.worker.git import local_files
+from mesh.worker.git import completeness, conflicts, local_files
+from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.start import Start, plan_start
-from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch, name_files
-from mesh.worker.git.worktree import Worktree, unresolved_files
+from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch
+from mesh.worker.git.worktree import Worktree, name_files
 from mesh.worker.protocols import Abort, Assignment, Outcome, Report
-from mesh.worker.shell import Shell
+from mesh.worker.shell import Shell, mask
 
 #: How long this worker passes over a task whose commits it lacks. It doubles up to the limit.
 SKIP_S: Final = 5.0
@@ -36,6 +37,7 @@ class GitWorkspace:
         setup: A shell command that prepares each new worktree.
         remote: Exchanges commits, with `--land`. Without it, no commit leaves the machine.
         is_checked: Whether deliveries must pass a check before they land.
+        stacks: Whether tasks may start on prerequisites that wait to land.
     """
 
     repository: Repository
@@ -44,12 +46,14 @@ class GitWorkspace:
     setup: str | None = None
     remote: Remote | None = None
     is_checked: bool = False
+    stacks: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
-        return {"repository": self.identity}
+        stack = {"stack": self.remote.branch} if self.stacks and self.remote else {}
+        return {"repository": self.identity, **stack}
 
     def prepare(self, assignment: Assignment) -> GitCheckout:
         task = assignment.task["id"]
@@ -84,51 +88,71 @@ class GitWorkspace:
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)
         branch = start.branch
+        is_reused = worktree.is_usable()
         branch.open(start.commit)
         try:
-            conflicts = branch.merge(start.merges)
-            base = start.base or worktree.head()
-            if not conflicts:
-                conflicts = unresolved_files(self.repository, base, worktree.head())
+            unresolved = branch.build(start.additions, start.earlier)
+            change = self._change(start)
+            if start.earlier is not None:
+                unresolved = sorted({*unresolved, *conflicts.marked_in(change)})
             client.call("update", {"node": task["id"], "set": [["branch", branch.name]]})
-            self._set_up(branch, may_fail=bool(conflicts))
+            # An earlier attempt may have moved a submodule to a commit that is not available.
+            moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
+            failure = self._set_up(branch, may_fail=bool(unresolved or moved))
+            modified = [] if is_reused else completeness.modified_submodules(worktree)
+            if modified and branch.opening is not None:
+                branch.mark(evolve(branch.opening, modified=modified))
         except BaseException:
             with suppress(GitError):
                 branch.commit()
                 branch.close()
             raise
+        briefing = _briefing(start, unresolved, failure)
         return GitCheckout(
-            assignment,
-            branch,
-            base,
-            self.identity,
-            self.remote,
-            _briefing(start, conflicts),
-            conflicts,
+            assignment, branch, change, self.identity, self.remote, briefing, unresolved
         )
 
-    def _set_up(self, branch: TaskBranch, *, may_fail: bool) -> None:
+    def _change(self, start: Start) -> Change:
+        """Return the task's change as its worktree stands, counting a merge that is in progress."""
+        worktree = start.branch.worktree
+        commit = start.branch.snapshot() if worktree.merging() else worktree.head()
+        change = Change.measure(self.repository, commit, start.foreign)
+        return change or Change(self.repository, commit, (commit,), commit)
+
+    def _set_up(self, branch: TaskBranch, *, may_fail: bool) -> str | None:
         """
         Prepare a task's worktree: copy agent settings, update submodules and run --setup.
 
-        *may_fail* ignores failures, which merge conflicts can cause; the agent must still run to
-        resolve them.
+        With *may_fail*, a failure is returned instead of raised: the task's own work may cause it,
+        and the agent must still run to correct that.
         """
         local_files.copy_in(branch.worktree)
         failed = prepare(branch.worktree, self.shell, self.setup)
-        if failed and not may_fail:
-            step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
-            raise GitError(f"{step} {failed.ending}: {failed.output[-1_000:].strip()}")
+        if failed is None:
+            return None
+        step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
+        failure = f"{step} {failed.ending}: {failed.output[-1_000:].strip()}"
+        if not may_fail:
+            raise GitError(failure)
+        return mask(failure)
 
 
-def _briefing(start: Start, conflicts: list[str]) -> str:
+def _briefing(start: Start, unresolved: list[str], failure: str | None) -> str:
     """Return prompt text that tells the agent about earlier work and conflicts in its worktree."""
     lines = []
-    if start.is_continued:
+    if start.earlier is not None:
         lines.append("This folder contains the work of an earlier attempt. Continue it.")
-    if conflicts:
+    if not all(addition.is_committed for addition in start.additions):
         lines.append(
-            f"Merging newer commits left conflicts in: {name_files(conflicts)}. Resolve them "
-            "first, keeping the intent of both sides, and remove the conflict markers."
+            "That work was refused when it was pushed, so it is uncommitted again. Remove the "
+            "cause before you commit anything."
         )
+    if unresolved:
+        lines.append(
+            f"Merging newer commits left conflicts in: {name_files(unresolved)}. Resolve them "
+            "first, keeping the intent of both sides, and remove the conflict markers. Where a "
+            "file has none, such as an image, choose a version with `git add` or `git rm`."
+        )
+    if failure:
+        lines.append(f"This folder is not fully prepared, because {failure}")
     return "\n".join(lines)

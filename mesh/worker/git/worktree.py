@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import os
+import re
 import shutil
 import tempfile
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import Final
 
 from attrs import frozen
 
-from mesh.worker.git.process import MECHANICAL, NETWORK_S_MAX, Git, GitError
+from mesh.core import reflog
+from mesh.worker.git.process import MECHANICAL, NETWORK_S_MAX, Git, GitError, Result, valid_unicode
 from mesh.worker.git.repository import Repository
 
-#: The line that ends a conflict in a merge by commit id, which is how this package merges.
-_MARKER: Final = "^>>>>>>> [0-9a-f]{40}"
+#: File names in one message.
+_NAMES_MAX: Final = 20
 #: Paths per command line.
 _PATHS_MAX: Final = 500
 
@@ -50,23 +56,34 @@ class Worktree:
         return directory is not None and (directory / "index").exists()
 
     def add(self, commit: str, branch: str | None = None) -> None:
-        """Create the worktree at *commit*, on *branch* (which is set to it) or detached."""
+        """
+        Create the worktree at *commit*, on *branch* (which is set to it) or detached.
+
+        It has all files even if the user's checkout is sparse, and it keeps a reflog.
+        """
+        settings = ("-c", "core.sparseCheckout=false", "-c", "core.logAllRefUpdates=true")
         head = ("--detach",) if branch is None else ("-B", branch)
         # Git fails if it reads the list of worktrees while another one is half created.
         with self.repository.lock("worktrees"):
             arguments = ("worktree", "add", "--quiet", *head, "--", str(self.folder), commit)
-            self.repository.git(*MECHANICAL, *arguments)
+            self.repository.git(*MECHANICAL, *settings, *arguments)
+
+    def switch(self, commit: str, branch: str | None = None) -> None:
+        """Check out *commit* like `add`, ending any merge and discarding uncommitted changes."""
+        head = ("--detach",) if branch is None else ("-B", branch)
+        with self.repository.lock("worktrees"):
+            self.git(*MECHANICAL, "checkout", "--quiet", "--force", *head, commit, "--")
 
     def remove(self) -> None:
         """Delete the worktree's directory with everything in it, and unregister it from git."""
         # A half-deleted worktree would look like one in which the agent has deleted files.
         trash = self.folder.with_name(f"{self.folder.name}.removed")
-        shutil.rmtree(trash, ignore_errors=True)
+        _delete(trash)
         if self.folder.exists():
             self.folder.rename(trash)
         with self.repository.lock("worktrees"):
             self.repository.git.run("worktree", "remove", "-f", "-f", "--", str(self.folder))
-        shutil.rmtree(trash, ignore_errors=True)
+        _delete(trash)
 
     def set_aside(self) -> Path:
         """Rename a folder that is not a usable worktree; return its new path."""
@@ -76,6 +93,15 @@ class Worktree:
     def head(self) -> str:
         return self.git("rev-parse", "--verify", "HEAD")
 
+    def merging(self) -> list[str]:
+        """Return the commit of the merge that is in progress, if any."""
+        return self.git.run("rev-parse", "-q", "--verify", "MERGE_HEAD").output.split()
+
+    def commits_made(self) -> set[str]:
+        """Return the commits that were made in this worktree, rather than fetched or merged."""
+        moves = reflog.parse(self.git.run(*reflog.LISTING, "HEAD", "--").output)
+        return {move.commit for move in moves if move.is_new_commit}
+
     def merge(self, commit: str, message: str, *options: str) -> list[str]:
         """Merge *commit*; return the conflicting files. If any, the merge stays in progress."""
         result = self.git.run(
@@ -84,11 +110,23 @@ class Worktree:
             "--quiet",
             "--no-edit",
             "--no-log",
+            "--no-verify-signatures",
             *options,
             "-m",
             message,
             commit,
         )
+        return self._conflicts(result, commit)
+
+    def apply(self, base: str, commit: str) -> list[str]:
+        """Stage the difference from *base* to *commit*; return the conflicting files."""
+        single = self.repository.git(
+            "commit-tree", f"{commit}^{{tree}}", "-p", base, "-m", "the task's work"
+        )
+        result = self.git.run(*MECHANICAL, "cherry-pick", "--no-commit", single)
+        return self._conflicts(result, commit)
+
+    def _conflicts(self, result: Result, commit: str) -> list[str]:
         if result.code == 0:
             return []
         conflicts = self.git.paths("diff", "--name-only", "--diff-filter=U")
@@ -105,23 +143,32 @@ class Worktree:
             # With its modification time, by which git detects files changed in the same instant.
             index = shutil.copy2(directory / "index", scratch)
             git = self.git.using(GIT_INDEX_FILE=str(index))
+            # The command may have made the worktree sparse, and then written outside the cone.
+            sparse = ("--sparse",) if (directory / "info" / "sparse-checkout").exists() else ()
+            adding = ("-c", "core.safecrlf=false", "add", "--all", "--ignore-errors", *sparse)
             # Exit code 1 means that something was skipped, such as a nested repository.
-            added = git.run(*MECHANICAL, "add", "--all", "--ignore-errors")
+            added = git.run(*MECHANICAL, *adding)
             if added.code not in {0, 1}:
                 raise GitError(f"cannot save the files in {self.folder}: {added.reason}")
             return git("write-tree")
 
+    def submodules(self) -> dict[str, str]:
+        """Return the name of each submodule, by path."""
+        if not (self.folder / ".gitmodules").exists():
+            return {}
+        pattern = r"^submodule\..*\.path$"
+        listed = self.git.run("config", "-zf", ".gitmodules", "--get-regexp", pattern)
+        entries = (entry.partition("\n") for entry in listed.output.split("\0") if entry)
+        return {path: key[len("submodule.") : -len(".path")] for key, _, path in entries}
+
     def update_submodules(self) -> None:
         """Check out submodules, from the user's checkout where it has them. Raises GitError."""
-        if not (self.folder / ".gitmodules").exists():
+        if not (submodules := self.submodules()):
             return
-        pattern = r"^submodule\..*\.path$"
-        listed = self.repository.git.run("config", "-zf", ".gitmodules", "--get-regexp", pattern)
-        for entry in filter(None, listed.output.split("\0")):
-            key, _, path = entry.partition("\n")
+        for path, name in submodules.items():
             source = self.repository.top / path
             if (source / ".git").exists():
-                local = (f"{key.removesuffix('.path')}.url={source}", "protocol.file.allow=always")
+                local = (f"submodule.{name}.url={source}", "protocol.file.allow=always")
                 options = [word for setting in local for word in ("-c", setting)]
                 self.git.run(*options, "submodule", "update", "--quiet", "--", path)
         result = self.git.run(
@@ -131,12 +178,37 @@ class Worktree:
             raise GitError(f"cannot check out the submodules: {result.reason}")
 
 
-def unresolved_files(repository: Repository, base: str, commit: str) -> list[str]:
-    """Return the files changed from *base* to *commit* that still contain our conflict markers."""
-    git, found = repository.git, []
-    changed = git.paths("diff-tree", "-r", "--name-only", f"-G{_MARKER}", base, commit)
-    for at in range(0, len(changed), _PATHS_MAX):
-        paths = changed[at : at + _PATHS_MAX]
-        listed = git.run("--literal-pathspecs", "grep", "-lzE", _MARKER, commit, "--", *paths)
-        found += [name.partition(":")[2] for name in listed.output.split("\0") if name]
-    return found
+def search(
+    repository: Repository, tree: str, pattern: str, paths: Sequence[str]
+) -> dict[str, list[str]]:
+    """Return the matches of *pattern* in each of *paths* in *tree*, whatever their attributes."""
+    found = defaultdict(list)
+    options = ("-zoaE", "--no-color", "--no-line-number", "--no-column", "--no-recurse-submodules")
+    for at in range(0, len(paths), _PATHS_MAX):
+        chosen = paths[at : at + _PATHS_MAX]
+        listed = repository.git.run(
+            "--literal-pathspecs", "grep", *options, pattern, tree, "--", *chosen
+        )
+        for path, match in re.findall(rf"{tree}:([^\0]*)\0(.*)\n", listed.output):
+            found[path].append(match)
+    return dict(found)
+
+
+def name_files(paths: Sequence[str]) -> str:
+    more = f" and {len(paths) - _NAMES_MAX} more" if len(paths) > _NAMES_MAX else ""
+    return valid_unicode(", ".join(paths[:_NAMES_MAX])) + more
+
+
+def _delete(folder: Path) -> None:
+    """Delete what can be deleted, even in read-only folders such as Go's module cache."""
+    shutil.rmtree(folder, ignore_errors=True)
+    if not folder.exists() or folder.is_symlink():
+        return
+    with suppress(OSError):
+        folder.chmod(0o700)
+    for parent, names, _ in os.walk(folder):
+        for child in (Path(parent, name) for name in names):
+            if not child.is_symlink():
+                with suppress(OSError):
+                    child.chmod(0o700)
+    shutil.rmtree(folder, ignore_errors=True)

@@ -199,10 +199,11 @@ async def test_token_cannot_make_the_node_run_git(
 ) -> None:
     folders: list[str] = []
 
-    async def git(folder: str, *_: str) -> None:
+    async def git(folder: str, *_: str) -> str:
         folders.append(folder)
+        return ""
 
-    monkeypatch.setattr("mesh.features.policy.file_scopes._git", git)
+    monkeypatch.setattr("mesh.features.policy.commits._git", git)
     private = str(tmp_path / "private")
     async with open_site(tmp_path, name="boss") as at:
         # Both a plan and a gate make `done` read the commits in the caller's folder.

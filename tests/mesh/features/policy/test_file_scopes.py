@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,6 @@ from hypothesis import strategies as st
 from mesh.core.errors import UsageError
 from mesh.features.policy.file_scopes import (
     PATTERNS_MAX,
-    committed_files,
     in_repository,
     is_within,
     parse_patterns,
@@ -63,30 +61,3 @@ def test_symlinks_are_resolved(tmp_path: Path) -> None:
     assert in_repository(str(top), "src/link") == "secret"
     assert in_repository(str(top), "src/out") is None
     assert in_repository(str(tmp_path), "x") is None
-
-
-async def test_files_committed_since_a_revision_are_listed(tmp_path: Path) -> None:
-    def git(*args: str, date: str = "2026-06-01T00:00:00Z") -> None:
-        environment = {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date, "PATH": "/usr/bin:/bin"}
-        identity = ("-c", "user.name=a", "-c", "user.email=a@b")
-        subprocess.run(
-            ["git", *identity, *args],
-            cwd=tmp_path,
-            check=True,
-            capture_output=True,
-            env=environment,
-        )
-
-    assert await committed_files(str(tmp_path), None, 0) == []
-    git("init", "-b", "main")
-    for name, date in (("old.py", "2026-01-01T00:00:00Z"), ("neu ö.py", "2026-06-01T00:00:00Z")):
-        (tmp_path / name).write_text("x")
-        git("add", "-A")
-        git("commit", "-m", name, date=date)
-    assert await committed_files(str(tmp_path), "--output=/x", 1_770_000_000) == ["neu ö.py"]
-    git("checkout", "-b", "other")
-    (tmp_path / "branch.py").write_text("x")
-    git("add", "-A")
-    git("commit", "-m", "b")
-    assert await committed_files(str(tmp_path), "main", 1_770_000_000) == ["neu ö.py"]
-    assert await committed_files(str(tmp_path), None, 1_770_000_000) == ["branch.py", "neu ö.py"]

@@ -1,0 +1,95 @@
+"""What a lander needs to know about a delivered change: its bases, its stack and its plans."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from capability.ids import WorknodeId
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.landing.records import change_of, commit_in, landing_of, texts_in
+from mesh.features.policy.plans import LISTED_MAX, first_violation, plans_over
+from mesh.features.tasks.stacking import layers_of
+from mesh.operations.args import ChangeCheckArgs
+from mesh.operations.context import Context
+from mesh.worknode.delivery import Delivery
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import id_bytes, id_text
+
+
+class DeliveredChange(TypedDict):
+    """
+    The change of a delivery that waits to land.
+
+    Attributes:
+        bases: Empty if no worker recorded any.
+        after: The prerequisites that must land first.
+        stale: Why it must be returned, if a prerequisite that it is stacked on will not land.
+        is_reviewed: A gate has approved its patch.
+    """
+
+    bases: list[str]
+    after: list[str]
+    stale: str | None
+    is_reviewed: bool
+
+
+class PlanFindings(TypedDict):
+    """The first few ways in which a change breaks its task's plans."""
+
+    violations: list[str]
+
+
+def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) -> DeliveredChange:
+    node, document = context.node, delivery.document
+    now_ms, awaited = node.now().wall_ms, node.tasks.prerequisites(task_id)
+    stages = {id_text(other): node.tasks.stage(other, now_ms) for other in awaited}
+    after = {other for other, stage in stages.items() if stage in {Stage.REVIEW, Stage.LANDING}}
+    stale = None
+    for layer in layers_of(context, task_id):
+        if layer.attempt != delivery.attempt:
+            continue
+        if stages.get(layer.task, Stage.FAILED) is not Stage.FAILED:
+            after.add(layer.task)
+        elif not _has_landed(context, layer.task):
+            stale = f"it builds on the delivery of {layer.task[:8]}, which will not land first"
+    bases = texts_in(document.get("bases"))
+    if not bases and (change := change_of(node.replica, task_id)):
+        # Earlier releases record a base only on the task.
+        bases = change["bases"] if change["commit"] == document.get("commit") else []
+    return {
+        "bases": list(filter(commit_in, bases)),
+        "after": [] if stale else sorted(after),
+        "stale": stale,
+        "is_reviewed": bool(document.get("needs")),
+    }
+
+
+def _has_landed(context: Context, task: str) -> bool:
+    replica = context.node.replica
+    task_id = id_bytes(task)
+    return bool(task_id and replica.store.exists(task_id) and landing_of(replica, task_id))
+
+
+async def check(context: Context, args: ChangeCheckArgs) -> PlanFindings:
+    """Check files against the plans of a delivered task, under the names of its deliverer."""
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    delivery = current_delivery(replica, task_id)
+    document = delivery.document if delivery else {}
+    names = frozenset(
+        map(searchable, texts_in([*texts_in(document.get("names")), document.get("by")]))
+    )
+    plans, deleted = list(plans_over(replica, task_id)), set(args["deleted"])
+    found = (
+        first_violation(plans, path, names, is_committed=True, is_deleted=path in deleted)
+        for path in args["files"]
+    )
+    violations = [why for _, why in filter(None, found)]
+    violations += [
+        f"{args['count']} files were changed, and a task may change {plan.files_max}"
+        for plan in plans
+        if plan.files_max is not None and args["count"] > plan.files_max
+    ]
+    return {"violations": violations[:LISTED_MAX]}

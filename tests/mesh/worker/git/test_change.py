@@ -1,0 +1,245 @@
+"""Plans, gates, review and landing agree on what a task's change is."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from mesh.core.errors import PlanViolation
+from mesh.worker.gates import run_gates
+from mesh.worker.protocols import Outcome, Report
+from tests.mesh.worker.git.conftest import Workers
+from tests.mesh.worker.git.projects import Nodes, Worker, clone, sh
+
+pytestmark = pytest.mark.integration
+
+
+def files_on(origin: Path, branch: str = "main") -> set[str]:
+    return set(sh(origin, f"git ls-tree -r --name-only {branch}").split()) - {
+        ".gitignore",
+        "shared",
+    }
+
+
+def push(origin: Path, script: str, subject: str = "colleague") -> None:
+    """Push a person's commit to the target."""
+    folder = origin.parent / "person"
+    folder = folder if folder.exists() else clone(origin, "person")
+    sh(folder, "git fetch -q; git reset -q --hard origin/main")
+    sh(folder, f"{script}; git add -A; git commit -qm {subject}; git push -q")
+
+
+def patch_of(member: Worker, task: str) -> str:
+    return str(member.client.call("diff", {"node": task})["patch"])
+
+
+def last_attempt(member: Worker, task: str) -> dict[str, str]:
+    return dict(member.client.show(task)["attempts"][-1])
+
+
+@pytest.mark.parametrize("update", ["merge --no-edit", "rebase"])
+def test_work_that_the_agent_pulled_in_is_not_its_change(
+    worker: Workers, origin: Path, update: str
+) -> None:
+    member = worker(branch="main")
+    member.client.call("plan_add", {"phase": ["build: src/**"]})
+    task = member.client.new("Feature")
+    checkout = member.begin(task)
+    push(origin, "touch README")
+    sh(checkout.folder, "mkdir src; touch src/a; git add .; git commit -qm a; git fetch -q")
+    sh(checkout.folder, f"git {update} -q origin/main")
+    assert member.end(checkout).done_arguments["files"] == ["src/a"]
+    assert "README" not in patch_of(member, task)
+    member.land()
+    assert files_on(origin) == {"README", "src/a"}
+
+
+def test_a_plan_judges_the_work_of_every_attempt(worker: Workers) -> None:
+    member = worker(branch="main")
+    member.client.call("plan_add", {"phase": ["build: src/**"]})
+    task = member.client.new("Feature")
+    member.do(task, "touch deploy.yml", Outcome.TASK_FAILED)
+    with pytest.raises(PlanViolation, match=r"deploy\.yml"):
+        member.do(task, "mkdir src; touch src/a")
+    member.do(task, "rm deploy.yml")
+    assert member.client.stage(task) == "landing"
+
+
+def test_the_lander_checks_the_plan_as_the_deliverer(worker: Workers, origin: Path) -> None:
+    member, lander = worker("ada", branch="main"), worker("lander", branch="main")
+    allowed, forbidden = member.client.new("Allowed"), member.client.new("Forbidden")
+    member.do(allowed, "touch a")
+    member.do(forbidden, "touch b")
+    member.client.call("plan_add", {"agent": ["ada*: a", "lander*: b"]})
+    lander.land()
+    assert files_on(origin) == {"a"}
+    assert "plan_violation: b is outside" in last_attempt(member, forbidden)["reason"]
+
+
+def test_a_deletion_is_checked_at_delivery_and_by_the_lander(worker: Workers) -> None:
+    member = worker(branch="main")
+    early, late = member.client.new("Early"), member.client.new("Late")
+    member.do(early, "git mv shared moved")
+    member.client.call("plan_add", {"no_delete": True})
+    member.land()
+    assert "shared may not be deleted" in last_attempt(member, early)["reason"]
+    checkout = member.begin(late)
+    sh(checkout.folder, "rm shared")
+    arguments = checkout.finish(Report(Outcome.DONE)).done_arguments
+    with pytest.raises(PlanViolation, match="shared may not be deleted"):
+        member.client.call("done", {"node": late, "folder": str(member.clone), **arguments})
+
+
+def test_gates_measure_the_change_and_nothing_else(worker: Workers) -> None:
+    member = worker()
+    sh(member.clone, "printf 'def old():\n    pass\n' > old.py; git add .; git commit -qm old")
+    member.client.call("gate_add", {"name": "docs", "documented": True})
+    task = member.client.new("Large")
+    member.do(task, "touch $(seq 201); printf 'def new():\n    pass\n' > new.py")
+    check = member.client.call("gate_check", {"node": task})
+    found = run_gates(member.clone, check["commit"], check["gates"], check["files"], check["bases"])
+    assert found and all("new.py" in finding for finding in found)
+
+
+@pytest.mark.parametrize("when", ["running", "delivered", "failed"])
+def test_a_removed_commit_never_returns(worker: Workers, origin: Path, when: str) -> None:
+    push(origin, "touch secret", "mistake")
+    member = worker(branch="main")
+    task = member.client.new("Greeting")
+    checkout = member.begin(task)
+    sh(checkout.folder, "touch greeting")
+    if when == "running":
+        sh(origin, "git update-ref refs/heads/main main~1")
+        sh(member.clone, "git fetch -q")
+    member.end(checkout, Outcome.TASK_FAILED if when == "failed" else Outcome.DONE)
+    if when != "running":
+        sh(origin, "git update-ref refs/heads/main main~1")
+    if when == "failed":
+        worker("two", branch="main").do(task, "test -e greeting -a ! -e secret")
+    member.land()
+    assert files_on(origin) == {"greeting"}
+    assert "mistake" not in sh(origin, "git log --format=%s main")
+    assert "b/greeting" in patch_of(member, task)
+
+
+def test_a_removed_commit_that_the_agent_merged_never_returns(
+    worker: Workers, origin: Path
+) -> None:
+    member = worker(branch="main")
+    checkout = member.begin(member.client.new("Greeting"))
+    push(origin, "touch secret")
+    sh(checkout.folder, "git pull -q origin main; touch greeting")
+    sh(origin, "git update-ref refs/heads/main main~1")
+    sh(member.clone, "git fetch -q")
+    member.end(checkout)
+    member.land()
+    assert files_on(origin) == {"greeting"}
+
+
+def test_a_replayed_patch_that_differs_is_reviewed_again(
+    worker: Workers, origin: Path, nodes: Nodes
+) -> None:
+    push(origin, "touch secret")
+    member, person = worker(branch="main"), nodes.client()
+    person.call("gate_add", {"name": "eyes", "human": True})
+    task = member.client.new("Both", set=[["max_retries", 0]])
+    member.do(task, "echo a > a; echo b > b")
+    person.call("review", {"node": task, "approve": True})
+    sh(origin, "git update-ref refs/heads/main main~1")
+    push(origin, "echo a > a")
+    member.land()
+    assert files_on(origin) == {"a"}
+    member.do(task, "test -e b -a ! -e secret")
+    assert person.stage(task) == "review"
+    assert "b/b" in patch_of(member, task) and "b/a" not in patch_of(member, task)
+
+
+def test_a_reopened_task_does_not_repeat_its_squashed_change(worker: Workers, origin: Path) -> None:
+    member = worker(branch="main", squash=True)
+    task = member.client.new("Twice")
+    member.do(task, "touch first")
+    member.land()
+    push(origin, "rm first")
+    member.client.call("update", {"node": task, "set": [["status", "pending"]]})
+    member.do(task, "touch second")
+    member.land()
+    assert files_on(origin) == {"second"}
+
+
+def test_commits_that_the_agent_pushed_stay_its_change(worker: Workers) -> None:
+    member = worker(branch="main")
+    script = "touch made; git add .; git commit -qm made; git push -q origin HEAD:main"
+    assert member.do(member.client.new("Eager"), script).done_arguments["files"] == ["made"]
+
+
+@pytest.mark.parametrize("way", ["field", "merge", "killed", "attempt", "prerequisite"])
+def test_the_users_unpublished_commits_stay_local(worker: Workers, origin: Path, way: str) -> None:
+    member = worker(branch="main")
+    sh(member.clone, "git checkout -qb private; touch draft; git add .; git commit -qm draft")
+    private = sh(member.clone, "git rev-parse HEAD")
+    before = [member.client.new("Before")] if way == "prerequisite" else []
+    task = member.client.new("Task", after=before, set=[["branch", "private"]] * (way == "field"))
+    if way in {"merge", "killed"}:
+        checkout = member.begin(task)
+        sh(checkout.folder, "git merge -q private")
+        checkout.checkpoint()
+        if way == "merge":
+            assert private[:12] in member.end(checkout).text
+        checkout.resources.close()
+    elif way == "attempt":
+        worker().do(task, "touch local", Outcome.TASK_FAILED)
+    elif way == "prerequisite":
+        worker().do(before[0], "touch local")
+    member.do(task, "touch made")
+    member.land()
+    assert files_on(origin) == {"made", *["local"] * (way in {"attempt", "prerequisite"})}
+    assert sh(origin, f"git cat-file -e {private} || echo absent") == "absent"
+    assert sh(member.clone, "git rev-parse private") == private
+
+
+def test_a_published_branch_named_on_the_task_is_part_of_its_change(
+    worker: Workers, origin: Path
+) -> None:
+    member = worker(branch="main")
+    sh(member.clone, "git checkout -qb idea; touch idea; git add .; git commit -qm idea")
+    sh(member.clone, "git push -q origin idea; touch draft; git add .; git commit -qm draft")
+    task = member.client.new("Finish", set=[["branch", "idea"]])
+    assert member.do(task, "touch made").done_arguments["files"] == ["idea", "made"]
+    member.land()
+    assert files_on(origin) == {"idea", "made"}
+
+
+def test_a_refused_change_restarts_uncommitted(worker: Workers, origin: Path) -> None:
+    member = worker(branch="main")
+    task = member.client.new("Leaky")
+    member.do(task, "echo key > secret; touch made; git add .; git commit -qm leak")
+    member.client.call("landing_claim", {"node": task})
+    member.client.call("landing_reject", {"node": task, "reason": "secret", "cause": "refused"})
+    checkout = member.begin(task)
+    assert sh(checkout.folder, "git status --short") == "?? made\n?? secret"
+    assert "refused" in checkout.briefing
+    sh(checkout.folder, "rm secret")
+    member.end(checkout)
+    member.land()
+    assert files_on(origin) == {"made"}
+    assert sh(origin, "git log --full-history --format=%s main -- secret") == ""
+
+
+@pytest.mark.parametrize("node", ["anna", "ben"])
+def test_only_the_deliverers_patch_is_shown(
+    worker: Workers, nodes: Nodes, tmp_path: Path, node: str
+) -> None:
+    member, other = worker(branch="main"), nodes.client("other", node)
+    task = member.client.new("Task")
+    commit = member.do(task, "echo real > made").done_arguments["commit"]
+    nodes.agree()
+    (tmp_path / "fake").write_text("+harmless\n")
+    for role in ("patch", "check"):
+        meta = [["commit", commit], ["code", "0"]]
+        other.call(
+            "attach", {"node": task, "files": [str(tmp_path / "fake")], "role": role, "meta": meta}
+        )
+    nodes.agree()
+    shown = member.client.call("diff", {"node": task})
+    assert "+real" in shown["patch"] and shown["check"] is None
