@@ -16,6 +16,7 @@ from typing import Final
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
 from capability.permissions import APPROVE, PLAN
+from mesh.core import sessions
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.workers import UNKNOWN_OUTCOME
 from mesh.core.writes import (
@@ -242,7 +243,10 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
     """Require a person or APPROVE to free an exclusive task that may already have had effects."""
     replica = context.node.replica
     record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
-    if not record.is_exclusive or not state.claims or context.is_person:
+    is_person = context.is_person or (
+        sessions.is_person(context.session) and context.outer_operation != "mcp"
+    )
+    if not record.is_exclusive or not state.claims or is_person:
         return
     is_freed = any(
         isinstance(write, SetRegister)
@@ -261,7 +265,7 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
         raise Denied(
             f"the exclusive task {short_id(replica, task_id)} may be partly or wholly done, so "
             "only a person or a member with the permission APPROVE can let it run again",
-            hint="ask one to check its effects; `mesh questions` lists it",
+            hint="a person checks its effects, and then uses `mesh answer` or `mesh reopen`",
         )
 
 

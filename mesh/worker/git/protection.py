@@ -6,6 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from mesh.core.errors import Conflict
+from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.task_branch import name_files
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:
@@ -30,11 +32,34 @@ def hold_for_review(
     *reason* completes "is in review: …". With *patch*, an id of what would land now, only an
     approval that followed a hold for that same id counts.
     """
-    reason = reason[:_REASON_CHARACTERS_MAX]
+    reason = valid_unicode(reason)[:_REASON_CHARACTERS_MAX]
     arguments = {"node": delivery["id"], "commit": delivery["commit"], "patch": patch}
-    printable = [path.encode(errors="replace").decode() for path in files[:_FILES_MAX]]
+    printable = [valid_unicode(path) for path in files[:_FILES_MAX]]
     held = client.call("landing_hold", {**arguments, "reason": reason, "files": printable})
     if held["is_held"]:
         short = delivery["short"]
         client.echo(f"in review {short}  {reason} — to let it land: mesh review {short} --approve")
         raise Conflict(f"task {short} waits for a person: {reason}")
+
+
+def parse_protected(values: Sequence[str]) -> tuple[str, ...]:
+    """Return the patterns of `--protect`, which may be separated by commas. Raises UsageError."""
+    if not values:
+        return ()
+    from mesh.features.policy.file_scopes import parse_patterns  # noqa: PLC0415 - it loads trio
+
+    return tuple(parse_patterns(",".join(values)))
+
+
+def require_unprotected(
+    client: Client, delivery: QueuedDelivery, files: Sequence[str], patterns: Sequence[str]
+) -> None:
+    """Hold a delivery whose *files* match the lander's *patterns*, or those of its worker."""
+    patterns = (*patterns, *delivery.get("protect", ()))
+    if not patterns:
+        return
+    from mesh.features.policy.file_scopes import is_within  # noqa: PLC0415 - it loads trio
+
+    if protected := [path for path in files if is_within(path, patterns)]:
+        reason = f"it changes protected files: {name_files(protected)}"
+        hold_for_review(client, delivery, protected, reason)

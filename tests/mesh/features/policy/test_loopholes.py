@@ -88,8 +88,11 @@ async def test_an_agent_without_approve_cannot_rerun_an_unknown_outcome(tmp_path
         ):
             with pytest.raises(Denied):
                 await ben.do(operation, "ada", node=task, **arguments)
+        await ben.do("answer", "@ben", node=task, text="Nothing was deployed.")
+        await ben.do("claim", "runner", node=task)
+        await ben.do("ask", "runner", node=task, text=UNKNOWN_OUTCOME)
         await mesh.agree(anna, ben)
-        await anna.do("answer", node=task, text="Nothing was deployed.")
+        await anna.do("answer", "coordinator", node=task, text="Nothing again.")
         await mesh.agree(anna, ben)
         await ben.do("claim", "runner", node=task)
         await ben.do("ask", "runner", node=task, text="Which region?")

@@ -120,3 +120,24 @@ async def test_eu_helps_us_east_and_nobody_coordinates(tmp_path: Path) -> None:
             assert sum(row["ready"] for row in rows.values()) == 0
             assert len(await caller.do("agents")) == 2 * AGENTS + 50, "each task is held by one"
         assert nodes["eu"].beats.idle == AGENTS - 50
+
+
+async def test_landed_work_is_credited_to_the_region_that_did_it(tmp_path: Path) -> None:
+    options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False}
+    async with open_node(founded(tmp_path / "east"), region="us east", **options) as east:
+        prepare_join(tmp_path / "eu", (await ticket_from(east)).encode(), "eu", wall_ms())
+        async with open_node(tmp_path / "eu", region="eu", **options) as eu:
+            home, abroad = (SingleNode(Context(node, is_running=True)) for node in (east, eu))
+            for worker, lander in ((abroad, home), (home, abroad)):
+                task = await home.new("Task", set=[["region", "us east"]])
+                await wait_until_converged([east, eu])
+                await worker.do("claim", "worker", node=task)
+                await worker.do("change_begin", "worker", node=task, target="main")
+                await worker.do("done", "worker", node=task, commit="c" * 40)
+                await wait_until_converged([east, eu])
+                await lander.do(
+                    "landing_accept", "lander", node=task, branch="main", commit="d" * 40
+                )
+                await wait_until_converged([east, eu])
+                helped = {row["region"]: row["helped"] for row in await home.do("regions")}
+                assert (helped["eu"], helped["us east"]) == ({"us east": 1}, {})
