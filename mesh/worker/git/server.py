@@ -15,11 +15,11 @@ from mesh.worker.git.remote import ChangeRefused, TargetRefused
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server_link import ServerLink
 from mesh.worker.git.server_target import ServerTarget
-from mesh.worker.git.task_branch import prefix_of
+from mesh.worker.git.task_branch import CONTINUED, prefix_of
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
-#: Suffixes of the only branches that are overwritten: for a checkpoint, and for finding out what
+#: Suffixes of the branches that are always overwritten: for a checkpoint, and for finding out what
 #: a server refuses.
 _CHECKPOINT: Final = ".checkpoint"
 _PROBE: Final = ".probe"
@@ -71,7 +71,9 @@ class ServerRemote:
         if old == commit:
             return
         if old is not None and not self.repository.contains(commit, old):
-            branch, old = f"{branch}.saved-{commit[:12]}", None
+            continued = self.repository.resolve(f"{CONTINUED}/{branch}")
+            if continued is None or not self.repository.contains(continued, old):
+                branch, old = f"{branch}.saved-{commit[:12]}", None
         if self._publish(commit, branch, old) is None:
             return
         self._raise_if_refused_without_change(branch, old)
@@ -83,10 +85,22 @@ class ServerRemote:
     def _publish(self, commit: str, branch: str, old: str | None) -> str | None:
         if refusal := self.hook.refusal(commit, branch, old):
             return refusal
-        result = self.link.upload(commit, branch)
+        lease = () if old is None else (f"--force-with-lease=refs/heads/{branch}:{old}",)
+        result = self.link.upload(commit, branch, *lease)
+        if lease and "[rejected]" in result.output:
+            result = self.link.upload(commit, branch)  # It may have been deleted, or moved ahead.
+        elif (
+            "[remote rejected]" in result.output
+            and old
+            and not self.repository.contains(commit, old)
+        ):
+            # Some servers forbid every forced push.
+            result = self.link.upload(commit, f"{branch}.saved-{commit[:12]}")
         if "[rejected]" in result.output:
             # Another attempt has published different commits. Both are kept.
             result = self.link.upload(commit, f"{branch}.saved-{commit[:12]}")
+        if result.code == 0:
+            self.repository.git.run("update-ref", "-d", f"{CONTINUED}/{branch}")
         return self.link.refusal(result)
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002

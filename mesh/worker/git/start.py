@@ -13,6 +13,7 @@ from mesh.worker.git.checkout import WORKED, target_reference
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import (
+    CONTINUED,
     ID_CHARACTERS,
     Addition,
     TaskBranch,
@@ -128,6 +129,8 @@ def _on_target(
     additions += _carried(repository, carried, foreign, earlier)
     if earlier is None:
         return Start(branch, tip, additions, foreign)
+    if remote.via != VIA_MESH:
+        repository.set_reference(f"{CONTINUED}/{branch.name}", earlier)
     recorded = starting_point["change"]
     # An attempt without --land starts from the user's HEAD, and records nothing if it is killed.
     unrecorded = [repository.head()] if earlier == branch.tip() else []

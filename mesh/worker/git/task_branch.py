@@ -23,6 +23,9 @@ from mesh.worker.git.worktree import name_files as name_files  # noqa: PLC0414 -
 
 #: Characters of a task's id by which its branches and its folder are named.
 ID_CHARACTERS: Final = 8
+#: `CONTINUED/BRANCH` is the earlier work that the branch was last built from. Having been replayed
+#: or rebased, the branch may replace that work on the server.
+CONTINUED: Final = "refs/mesh/continued"
 _SLUG_CHARACTERS: Final = 40
 
 

@@ -119,8 +119,21 @@ def test_a_removed_commit_never_returns(worker: Workers, origin: Path, when: str
         worker("two", branch="main").do(task, "test -e greeting -a ! -e secret")
     member.land()
     assert files_on(origin) == {"greeting"}
-    assert "mistake" not in sh(origin, "git log --format=%s main")
+    assert "mistake" not in sh(origin, "git log --format=%s --all")
     assert "b/greeting" in patch_of(member, task)
+
+
+def test_a_replayed_branch_lands_where_forced_pushes_are_forbidden(
+    worker: Workers, origin: Path
+) -> None:
+    push(origin, "touch secret")
+    member = worker(branch="main")
+    task = member.client.new("Greeting")
+    member.do(task, "touch greeting", Outcome.TASK_FAILED)
+    sh(origin, "git update-ref refs/heads/main main~1; git config receive.denyNonFastForwards true")
+    member.do(task, "true")
+    worker("two", branch="main").land()
+    assert files_on(origin) == {"greeting"}
 
 
 def test_a_removed_commit_that_the_agent_merged_never_returns(
@@ -223,7 +236,7 @@ def test_a_refused_change_restarts_uncommitted(worker: Workers, origin: Path) ->
     member.end(checkout)
     member.land()
     assert files_on(origin) == {"made"}
-    assert sh(origin, "git log --full-history --format=%s main -- secret") == ""
+    assert sh(origin, "git log --full-history --format=%s --all -- secret") == ""
 
 
 @pytest.mark.parametrize("node", ["anna", "ben"])
