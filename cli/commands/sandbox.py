@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import os
-import signal
 import subprocess
-from contextlib import closing
+import threading
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
+from typing import Final
 
 import click
 
 from cli.app import App
 from cli.client.link import linked_project
+from cli.commands.work import stop_signals
 from cli.parsing.options import command
 from cli.worker.sandbox_options import wrap_option
 from mesh.core import sessions
 from mesh.core.errors import UsageError
+from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
 from mesh.worker.confinement import Seat
 from mesh.worker.process import REDIRECTING
@@ -23,16 +27,25 @@ from mesh.worker.sandbox.logins import LOGINS
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox
 
+_POLL_S: Final = 0.2
+
 
 @command("sandbox")
 @click.option(
     "--agent", type=click.Choice(list(LOGINS)), help="Add this agent's login and model hosts."
 )
+@click.option("--env", multiple=True, metavar="NAME", help="Pass this variable too. Repeatable.")
 @wrap_option
 @click.option("--dry-run", is_flag=True, help="Print the policy instead of running a command.")
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def sandbox(
-    app: App, *, agent: str | None, wrap: str | None, dry_run: bool, words: tuple[str, ...]
+    app: App,
+    *,
+    agent: str | None,
+    env: tuple[str, ...],
+    wrap: str | None,
+    dry_run: bool,
+    words: tuple[str, ...],
 ) -> int:
     """
     Run COMMAND confined as `mesh work --sandbox` would, in the current checkout.
@@ -46,18 +59,28 @@ def sandbox(
         raise UsageError("no command was given", hint="add -- COMMAND, or --dry-run")
     folder, process = Path.cwd(), identity(os.getpid())
     seat = Seat(sessions.of_process("sandbox", process), process.text(), linked_project() or "/")
-    opened = open_sandbox(app.home, folder, wrap=wrap, agent=agent)
+    opened = open_sandbox(app.home, folder, wrap=wrap, agent=agent, variables=env)
     if dry_run:
         with closing(opened):
             _show(app, opened, seat)
         return 0
     inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
     with confining(opened, folder), opened.cell(folder, seat) as cell:
-        argv, environment = cell.command(words, inherited)
-        code = subprocess.run(argv, env=environment, check=False).returncode  # noqa: S603
+        code = _run(*cell.command(words, inherited), marker=seat.session)
         for line in cell.refusals():
             app.note(line)
-    return code if code >= 0 else 128 + signal.Signals(-code)
+    return code if code >= 0 else 128 - code
+
+
+def _run(argv: Sequence[str], environment: Mapping[str, str], *, marker: str) -> int:
+    """Run a command on this terminal. After a stop signal, give it time to clean up."""
+    variables, stopping = {**environment, WORKER_MARKER: marker}, threading.Event()
+    with stop_signals(stopping), subprocess.Popen(argv, env=variables) as process:  # noqa: S603
+        while process.poll() is None and not stopping.is_set():
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(_POLL_S)
+        ProcessTree.of_worker(marker).terminate()
+    return process.returncode
 
 
 def _show(app: App, opened: Sandbox, seat: Seat) -> None:

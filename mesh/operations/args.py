@@ -962,6 +962,7 @@ class SpawnArgs(TypedDict):
     cpu: str | None
     time: str | None
     sandbox: bool
+    strict_sandbox: bool
     health: str | None
     every: str
     folder: str

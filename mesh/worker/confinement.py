@@ -51,8 +51,18 @@ class Confinement:
         """Open a cell for a task's command, or without a *seat* for a check, set-up or hook."""
         return nullcontext(Cell())
 
-    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:  # noqa: ARG002
-        """Open a cell for one of the worker's own git commands in the worktree *folder*."""
+    def git_cell(
+        self,
+        folder: Path,  # noqa: ARG002
+        arguments: Sequence[str],  # noqa: ARG002
+        *,
+        is_nested: bool = False,  # noqa: ARG002
+    ) -> AbstractContextManager[Cell]:
+        """
+        Open a cell for one of the worker's own git commands in the worktree *folder*.
+
+        *is_nested* means in a repository inside it, whose configuration a command has written.
+        """
         return nullcontext(Cell())
 
 

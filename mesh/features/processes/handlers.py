@@ -58,6 +58,11 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
         raise UsageError(
             "the program path must be absolute", hint="give the full path, starting with /"
         )
+    if args["strict_sandbox"] and args["health"]:
+        raise UsageError(
+            "--health cannot reach a process in --strict-sandbox, which has a network of its own",
+            hint="leave out --health, or use --sandbox",
+        )
     spec = ProcessSpec(
         name=_name(args["name"], Path(command[0]).name, supervisor.processes),
         type=args["type"],
@@ -69,6 +74,7 @@ async def spawn(context: Context, args: SpawnArgs) -> ProcessView:
         cpu_s=_seconds(args["cpu"]),
         time_s=_seconds(args["time"]),
         is_sandboxed=args["sandbox"],
+        is_strict=args["strict_sandbox"],
         health=_health(args["health"], args["every"]),
     )
     return await _wait_until_started(context, supervisor.begin(spec, State()))

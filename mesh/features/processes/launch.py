@@ -21,6 +21,7 @@ import trio
 
 from mesh.core.errors import Precondition
 from mesh.core.sessions import Process
+from mesh.features.processes.bubblewrap import Mount, find_bubblewrap, mount_options
 from mesh.features.processes.spec import FOLDER, ProcessSpec
 from mesh.node.node import Node
 from mesh.observe.logs import LOG_BYTES_MAX
@@ -28,6 +29,8 @@ from mesh.observe.process_tree import GRACE_S, ProcessTree
 from mesh.observe.processes import inspect_process, is_running
 
 MARKER: Final = "MESH_PROCESS"
+_ROOT: Final = Path(__file__).parents[3]
+_TMP: Final = Path("/tmp")  # noqa: S108
 _POLL_S: Final = 0.05
 
 
@@ -95,35 +98,40 @@ def _wrapper_command(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
     """Return the `setpriv` and sandbox (`bwrap`) arguments to put before a process's command."""
     setpriv = shutil.which("setpriv")
     unprivileged = (setpriv, "--no-new-privs", "--") if setpriv else ()
+    if spec.is_strict:
+        find_bubblewrap()
+        return (*unprivileged, *_strict_sandbox(node, spec))
     if not spec.is_sandboxed:
         return unprivileged
-    bwrap = shutil.which("bwrap")
-    if bwrap is None:
-        raise Precondition(
-            "--sandbox needs bubblewrap, which this machine does not have",
-            hint="install bubblewrap, or leave out --sandbox",
-        )
+    bwrap = find_bubblewrap()
     home, socket = node.home, node.home.find_socket()
     if spec.folder == "/":
         raise Precondition(
             "a sandbox cannot run in /: the whole file system would be writable",
             hint="change to another directory first",
         )
-    socket_mounts = () if socket is None else ("--ro-bind", str(socket.parent), str(socket.parent))
     # The empty /tmp must not hide `mesh` itself if it is installed there.
-    installation = (Path(sys.prefix), Path(__file__).parents[3])
-    hidden = [str(folder) for folder in installation if Path("/tmp") in folder.parents]  # noqa: S108
+    hidden = [folder for folder in (Path(sys.prefix), _ROOT) if _TMP in folder.parents]
     # The process can read the file system and write its own folder, but cannot see the node's key.
-    return (
-        *unprivileged,
-        *(bwrap, "--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),  # noqa: S108
-        *(argument for folder in hidden for argument in ("--ro-bind", folder, folder)),
-        *("--bind", spec.folder, spec.folder),
-        *("--ro-bind", str(home.path), str(home.path)),
-        *socket_mounts,
-        *("--tmpfs", str(home.path / FOLDER)),
-        *("--ro-bind", "/dev/null", str(home.key_path), "--"),
+    mounts = (
+        Mount(_TMP, "empty"),
+        *map(Mount, hidden),
+        Mount(Path(spec.folder), "write"),
+        *map(Mount, (home.path, *([] if socket is None else [socket.parent]))),
+        Mount(home.path / FOLDER, "empty"),
+        Mount(home.key_path, source=Path(os.devnull)),
     )
+    system = ("--ro-bind", "/", "/", "--dev", "/dev")
+    return (*unprivileged, bwrap, *system, *mount_options(mounts), "--")
+
+
+def _strict_sandbox(node: Node, spec: ProcessSpec) -> tuple[str, ...]:
+    """Return the `mesh sandbox` command, whose process serves the socket and the proxy."""
+    program = f"import sys; sys.path.insert(0, {str(_ROOT)!r}); import cli.__main__"
+    # These name folders that the sandbox does not have.
+    names = (name for name in spec.environment if not name.startswith(("XDG_", "TMPDIR")))
+    options = ("--home", str(node.home.path), "--wrap=", *(f"--env={name}" for name in names))
+    return (sys.executable, "-P", "-c", program, "sandbox", *options, "--")
 
 
 def truncate_log(path: Path) -> None:

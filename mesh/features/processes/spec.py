@@ -58,6 +58,8 @@ class ProcessSpec:
     is_sandboxed: bool = False
     health: Health | None = None
     is_ours: bool = True
+    #: Whether it is confined like a worker's command.
+    is_strict: bool = False
 
 
 @define
@@ -84,7 +86,9 @@ def write(folder: Path, spec: ProcessSpec, state: State) -> None:
         OSError: The file cannot be written.
     """
     process = None if state.process is None else state.process.text()
-    document = {"plan": asdict(spec), "state": {**asdict(state, recurse=False), "process": process}}
+    # Released versions refuse a file with this key, which is right only if it is set.
+    plan = {key: value for key, value in asdict(spec).items() if value or key != "is_strict"}
+    document = {"plan": plan, "state": {**asdict(state, recurse=False), "process": process}}
     new = folder / f"{spec.name}.new"
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w") as file:
         json.dump(document, file)

@@ -39,6 +39,7 @@ from mesh.operations.args import (
     DoneArgs,
     FailArgs,
 )
+from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import checked_task
@@ -93,6 +94,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
             if args["claim_next"]:
                 follow_up["next"] = None
             return {**work_view(context, task_id), **follow_up}
+        _reject_unseen_change(context, task_id)
         if subtasks := _open_subtasks(context, task_id):
             await _wait_for(context, task_id, subtasks, args["result"])
         elif not needs_delivery(context, task_id):
@@ -117,6 +119,17 @@ async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs)
         deleted = await commits.absent(args["folder"], change.commit, change.files)
     await check_paths(context, change.files, task_id, deleted=deleted)
     return change
+
+
+def _reject_unseen_change(context: Context, task_id: WorknodeId) -> None:
+    """Refuse to let a confined command finish work to be checked: its commits are private."""
+    if isinstance(context.token, AttemptToken) and (
+        any(plans_over(context.node.replica, task_id)) or needs_delivery(context, task_id)
+    ):
+        raise Precondition(
+            "this task's changes must be checked, so a confined command cannot finish it",
+            hint="print the result and exit with 0; the worker then submits the work",
+        )
 
 
 def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:

@@ -64,6 +64,13 @@ _SPAWN: Final = Operation(
             help="Let the process write only in the current folder.",
         ),
         Argument(
+            "strict_sandbox",
+            "flag",
+            default=False,
+            help="Also hide your home and the network, and let it only read the mesh, as `mesh "
+            "sandbox` does.",
+        ),
+        Argument(
             "health",
             value="PORT[/PATH]",
             bytes_max=1_024,

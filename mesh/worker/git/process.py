@@ -66,8 +66,8 @@ class Git:
 
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)
-    #: Whether commands have written the folder's files, so that git is confined like them.
-    is_worktree: bool = False
+    #: The worktree that contains the folder. Git is confined there like the commands are.
+    worktree: Path | None = None
 
     def __call__(self, *arguments: str, stdin: str = "") -> str:
         """
@@ -104,7 +104,7 @@ class Git:
         If the worktree is damaged, they fail instead of acting on the enclosing repository.
         """
         ceiling = {"GIT_CEILING_DIRECTORIES": str(worktree.parent)}
-        return Git(worktree, {**self.environment, **ceiling}, is_worktree=True)
+        return Git(worktree, {**self.environment, **ceiling}, self.worktree or worktree)
 
     def using(self, **variables: str) -> Git:
         return evolve(self, environment={**self.environment, **variables})
@@ -120,8 +120,9 @@ class Git:
         inherited.pop(WORKER_MARKER, None)
         options = () if arguments[0] == "config" else _NO_HOOKS
         environment = {**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment}
-        rules = confinement.current() if self.is_worktree else confinement.UNCONFINED
-        with rules.git_cell(self.folder, arguments) as cell:
+        rules = confinement.current() if self.worktree else confinement.UNCONFINED
+        top = self.worktree or self.folder
+        with rules.git_cell(top, arguments, is_nested=top != self.folder) as cell:
             command = cell.command((GIT, "-C", str(self.folder), *options, *arguments), environment)
             result = self._run(*command, stdin, timeout_s)
         return evolve(result, errors="\n".join((*cell.refusals(), result.errors)))

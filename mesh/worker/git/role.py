@@ -137,7 +137,7 @@ class RoleHolder:
         if checkout is None:
             repository.git(*MECHANICAL, "update-ref", reference, tip, local or "")
             return None
-        git = evolve(repository.git.inside(checkout), is_worktree=False)
+        git = evolve(repository.git.inside(checkout), worktree=None)
         update = (
             "merge",
             "--quiet",

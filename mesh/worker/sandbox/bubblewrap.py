@@ -3,37 +3,40 @@
 from __future__ import annotations
 
 import os
-import shutil
 import signal
 import socket
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import Final
 
 from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
+from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.mounts import Mount
 from mesh.worker.sandbox.policy import CERTIFICATES
 from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts, subcommand
 
 #: The proxy's port in a cell. Tests and development servers are unlikely to want it.
 _PROXY_PORT: Final = 18_631
+_LISTENERS_MAX: Final = 256
+#: The addresses at which a cell listens, each with the local server to which it leads, if any.
+_Ports = Mapping[tuple[str, int | None], Host | None]
 _PORTS: Final = Path("/run/mesh/ports.sock")
 #: The user id that root has in a cell. Programs expect powers of id 0 that it lacks there.
 _USER: Final = 1_000
 _ISOLATION: Final = (
     *("--unshare-all", "--unshare-user", "--cap-drop", "ALL", "--die-with-parent", "--new-session"),
-    *("--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--dir", "/var/tmp"),  # noqa: S108
+    *("--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/var/tmp"),  # noqa: S108
 )
 #: Tools whose cache is not in `~/.cache` by default.
 _CACHES: Final = {
@@ -45,16 +48,6 @@ _CACHES: Final = {
 #: If bubblewrap died of SIGTERM, the command would be killed without its time to clean up.
 _IGNORING_SIGTERM: Final = ("/bin/sh", "-c", 'trap "" TERM; exec "$@"', "sh")
 _SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGSEGV, signal.SIGTERM)
-
-
-def find_bubblewrap() -> str:
-    """Return the path of bubblewrap. Raises Precondition."""
-    if (program := shutil.which("bwrap")) is None:
-        raise Precondition(
-            "--sandbox needs bubblewrap, which this machine does not have",
-            hint="install the package bubblewrap (Linux only), or confine with --wrap COMMAND",
-        )
-    return program
 
 
 @define(eq=False)
@@ -97,12 +90,14 @@ class Bubblewrap(Sandbox):
                 found.append(Mount(Path("/etc", file).resolve(), source=self._files / file))
         return found
 
-    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:
+    def git_cell(
+        self, folder: Path, arguments: Sequence[str], *, is_nested: bool = False
+    ) -> AbstractContextManager[Cell]:
         # A checkpoint includes what the running command has committed.
         for view in list(self._views):
-            if view.layout.top == folder:
+            if view.layout.top == folder.resolve():
                 view.take_back()
-        return super().git_cell(folder, arguments)
+        return super().git_cell(folder, arguments, is_nested=is_nested)
 
     def failure(self, output: str) -> Precondition:
         return Precondition(
@@ -174,7 +169,7 @@ class Bubblewrap(Sandbox):
             for rule in local
         }
         ports["127.0.0.1", _PROXY_PORT] = None
-        room.proxy.relay.listen(room.files / "ports.sock", partial(_adopt, room, ports))
+        room.proxy.relay.listen(room.files / "ports.sock", partial(_adopt, room, ports, count()))
         return _Cell(self, room, [*found, Mount(_PORTS, source=room.files / "ports.sock")], ports)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
@@ -193,10 +188,10 @@ class Bubblewrap(Sandbox):
         }
 
 
-def _adopt(
-    room: Room, ports: Mapping[tuple[str, int | None], Host | None], launcher: socket.socket
-) -> None:
-    """Serve the listening socket that the launcher sends."""
+def _adopt(room: Room, ports: _Ports, adopted: Iterator[int], launcher: socket.socket) -> None:
+    """Serve the listening socket that the launcher sends. The command could send more."""
+    if next(adopted) >= _LISTENERS_MAX:
+        return
     for handle in socket.recv_fds(launcher, 1, 1)[1]:
         os.set_inheritable(handle, False)
         try:
@@ -214,7 +209,7 @@ class _Cell(Cell):
     sandbox: Bubblewrap
     room: Room
     mounts: list[Mount]
-    ports: Mapping[tuple[str, int | None], Host | None]
+    ports: _Ports
 
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
@@ -225,8 +220,7 @@ class _Cell(Cell):
         words = [self.sandbox.program, *_ISOLATION]
         if os.geteuid() == 0:
             words += ["--uid", str(_USER), "--gid", str(_USER)]
-        for mount in mounts.in_order(found):
-            words += _arguments(mount)
+        words += mount_options(mounts.in_order(found))
         words += ["--remount-ro", "/", "--chdir", str(room.folder), "--"]
         if self.ports:
             launcher = (sys.executable, "-IS", str(Path(__file__).with_name("launcher.py")))
@@ -240,10 +234,3 @@ class _Cell(Cell):
     def exit_code(self, code: int) -> int:
         # Bubblewrap reports a signal as a shell does.
         return 128 - code if code - 128 in _SIGNALS else code
-
-
-def _arguments(mount: Mount) -> tuple[str, ...]:
-    path, source = str(mount.path), str(mount.source or mount.path)
-    if mount.access == "empty":
-        return ("--tmpfs", path)
-    return ("--bind" if mount.access == "write" else "--ro-bind-try", source, path)

@@ -25,9 +25,9 @@ from typing import BinaryIO, Final
 
 from attrs import define, field
 
+from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.mounts import Mount
 
 #: Where a cell sees the clone's objects.
 _OBJECTS: Final = Path("/run/mesh/objects")
@@ -100,7 +100,7 @@ class GitView:
         (path / "objects/info/alternates").write_text(f"{_OBJECTS}\n")
         (path / "config").write_bytes(os.fsencode(config))
         self._copy_references()
-        own = (*_OWN_FILES, *map(str, _state(layout.directory)))
+        own = (*_OWN_FILES, *map(str, self._state_in(layout.directory)))
         hooks = (f"hooks/{hook.name}" for hook in (layout.common / "hooks").glob("*"))
         shared = (*_SHARED_FILES, *(name for name in hooks if not name.endswith(".sample")))
         sources = {Path(name): layout.directory for name in own}
@@ -109,8 +109,8 @@ class GitView:
             if (folder / file).is_file():
                 (path / file).parent.mkdir(parents=True, exist_ok=True)
                 # With its modification time, by which git detects files changed in that instant.
-                shutil.copy2(folder / file, path / file, follow_symlinks=False)
-        self._state = _state(path)
+                shutil.copy2(folder / file, path / file, follow_symlinks=layout.is_linked)
+        self._state = self._state_in(path)
         return [
             Mount(layout.directory, "write", path),
             Mount(_OBJECTS, source=layout.common / "objects"),
@@ -131,6 +131,12 @@ class GitView:
         (self.path / "packed-refs").write_bytes(os.fsencode(packed))
         (self.path / "HEAD").write_bytes(os.fsencode(f"{self._head}\n"))
 
+    def _state_in(self, directory: Path) -> dict[Path, tuple[int, ...]]:
+        names = [*filter(_STATE.fullmatch, (entry.name for entry in directory.iterdir()))]
+        # The reflog tells the worker which commits the command has made.
+        names += [] if self.layout.is_users else ["logs/HEAD"]
+        return {path: seen for name in names for path, seen in _files(directory, name).items()}
+
     def _is_own(self, reference: str) -> bool:
         prefix = self.layout.branch_prefix
         return reference.startswith(prefix) if prefix else reference == self._own_branch
@@ -143,7 +149,7 @@ class GitView:
         """
         with self._lock:
             # References first: the objects that they need were written before them.
-            references, state = self._references(), _state(self.path)
+            references, state = self._references(), self._state_in(self.path)
             head = self._text(Path("HEAD")).strip()
             self._import_objects()
             for name, commit in references.items():
@@ -180,7 +186,10 @@ class GitView:
 
     def _move_branch(self, name: str, commit: str) -> None:
         self._require_complete(commit)
-        update, before = (*MECHANICAL, "update-ref", "-m", "mesh"), self._branches.get(name, "")
+        update, before = (
+            (*MECHANICAL, "update-ref", "-m", "commit: in a sandbox"),
+            self._branches.get(name, ""),
+        )
         if not self._git.succeeds(*update, name, commit, before):
             saved = f"mesh/saved-{commit[:12]}"
             self._git(*update, f"refs/heads/{saved}", commit)
@@ -214,11 +223,6 @@ class GitView:
                         shutil.copyfileobj(file, copy)
                     os.utime(directory / name, ns=(state[name][0], state[name][0]))
         self._state = state
-
-
-def _state(directory: Path) -> dict[Path, tuple[int, ...]]:
-    names = filter(_STATE.fullmatch, (entry.name for entry in directory.iterdir()))
-    return {path: version for name in names for path, version in _files(directory, name).items()}
 
 
 def _files(root: Path, name: str) -> dict[Path, tuple[int, ...]]:

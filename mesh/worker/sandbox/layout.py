@@ -9,9 +9,9 @@ from pathlib import Path
 
 from attrs import frozen
 
+from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.repository import WORKTREES
 from mesh.worker.git.task_branch import ID_CHARACTERS, prefix_of
-from mesh.worker.sandbox.mounts import Mount
 
 
 @frozen
@@ -21,6 +21,8 @@ class Layout:
     top: Path
     directory: Path
     common: Path
+    #: Whether it is the user's own checkout, in which the user's git runs too.
+    is_users: bool = False
 
     @classmethod
     def of(cls, folder: Path) -> Layout | None:
@@ -33,6 +35,7 @@ class Layout:
                 continue
             if not (directory / "HEAD").is_file():
                 return None
+            directory = directory.resolve()
             return cls(top, directory, (directory / _line(directory / "commondir")).resolve())
         return None
 
@@ -61,13 +64,13 @@ class Layout:
     def stores(self) -> list[Mount]:
         """Return the mounts for submodules and for Git LFS, which are too large to copy."""
         modules, large = self.directory / "modules", self.common / "lfs" / "objects"
-        if self.is_linked and (self.top / ".gitmodules").exists():
+        if not self.is_users and (self.top / ".gitmodules").exists():
             modules.mkdir(exist_ok=True)
         if large.parent.is_dir():
             large.mkdir(exist_ok=True)
         mounts = (
             # The user's own git obeys the configuration of the submodules in the user's checkout.
-            Mount(modules, "write" if self.is_linked else "read", modules),
+            Mount(modules, "read" if self.is_users else "write", modules),
             Mount(self.directory / "lfs" / "objects", "write", large),
         )
         return [mount for mount in mounts if mount.source and mount.source.is_dir()]

@@ -8,9 +8,9 @@ import sys
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final
 
-from attrs import frozen
+from mesh.features.processes.bubblewrap import Mount
 
 SYSTEM: Final = tuple(
     Path("/", name)
@@ -22,15 +22,6 @@ _SIBLINGS: Final = (
     *("versions", "version", "installs", "plugins", "pyenv.d", "rbenv.d"),
 )
 _PACKAGES: Final = ("capability", "cli", "crdt", "mesh", "simulations", "worknode_mesh.py")
-
-
-@frozen
-class Mount:
-    """A path in the sandbox. It shows *source*, by default the same path of this machine."""
-
-    path: Path
-    access: Literal["read", "write", "empty"] = "read"
-    source: Path | None = None
 
 
 def in_order(mounts: Iterable[Mount]) -> list[Mount]:

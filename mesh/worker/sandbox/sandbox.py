@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, ExitStack, closing, contextmanage
 from pathlib import Path
 from typing import Final
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import Precondition
 from mesh.storage.home import Home
@@ -29,10 +29,10 @@ INSIDE: Final = "MESH_CONFINED"
 #: Git commands that run nothing that a worktree's files can choose, or that need credentials.
 _PLUMBING: Final = frozenset(
     {
-        *("cat-file", "commit-tree", "config", "diff-tree", "for-each-ref", "hash-object"),
+        *("cat-file", "commit-tree", "config", "diff-tree", "for-each-ref", "check-attr"),
         *("ls-files", "ls-tree", "merge-base", "rev-list", "rev-parse", "sparse-checkout"),
-        *("symbolic-ref", "update-ref", "var", "worktree", "write-tree"),
-        *("fetch", "lfs", "ls-remote", "push"),
+        *("symbolic-ref", "update-ref", "var", "worktree", "write-tree", "log"),
+        *("clone", "fetch", "lfs", "ls-remote", "push"),
     }
 )
 
@@ -72,7 +72,7 @@ class Room:
         if self.layout is None or self.git:
             folder = self.files / "cache"
         else:
-            is_work = self.seat or self.layout.branch_prefix or not self.layout.is_linked
+            is_work = self.seat or self.layout.branch_prefix or self.layout.is_users
             folder = self.layout.common / "mesh" / "cache" / ("work" if is_work else "check")
         folder.mkdir(parents=True, exist_ok=True)
         return folder
@@ -84,6 +84,8 @@ class Sandbox(Confinement, ABC):
 
     policy: Policy
     home: Home
+    #: The user's own checkout.
+    top: Path
     _watchdog: Watchdog = field(factory=Watchdog, init=False)
     _files: Path = field(init=False)
 
@@ -109,9 +111,11 @@ class Sandbox(Confinement, ABC):
     def cell(self, folder: Path, seat: Seat | None = None) -> AbstractContextManager[Cell]:
         return self._cell(folder, seat, ())
 
-    def git_cell(self, folder: Path, arguments: Sequence[str]) -> AbstractContextManager[Cell]:
+    def git_cell(
+        self, folder: Path, arguments: Sequence[str], *, is_nested: bool = False
+    ) -> AbstractContextManager[Cell]:
         # In a damaged worktree git fails by itself, and must not see an enclosing repository.
-        if subcommand(arguments) in _PLUMBING or not os.path.lexists(folder / ".git"):
+        if (_is_plumbing(arguments) and not is_nested) or not os.path.lexists(folder / ".git"):
             return nullcontext(Cell())
         return self._cell(folder, None, arguments)
 
@@ -129,7 +133,9 @@ class Sandbox(Confinement, ABC):
             resources.callback(delete_folder, files)
             relay = resources.enter_context(closing(Relay()))
             proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None))
-            room = Room(folder, Layout.of(folder), files, seat, git, proxy, resources)
+            layout = Layout.of(folder)
+            layout = layout and evolve(layout, is_users=layout.top == self.top)
+            room = Room(folder, layout, files, seat, git, proxy, resources)
             if Path.home().resolve().is_relative_to(room.top):
                 raise Precondition(
                     f"a sandbox cannot run in {room.top}: your whole home would be writable",
@@ -159,12 +165,20 @@ class Sandbox(Confinement, ABC):
             (home / name).write_text(json.dumps(excerpt))
 
 
+def _is_plumbing(arguments: Sequence[str]) -> bool:
+    name = subcommand(arguments)
+    return name in _PLUMBING or (name == "diff-index" and "--cached" in arguments)
+
+
 def subcommand(arguments: Sequence[str]) -> str:
     """Return the name of the git command that *arguments* run; empty if there is none."""
     return next((word for word in arguments if word[:1] != "-" and "=" not in word), "")
 
 
 def scripts(argv: Sequence[str], room: Room) -> list[Path]:
-    """Return the program or script that *argv* names outside the command's folder, if any."""
-    named = (Path(word) for word in argv[:2] if word.startswith("/") and os.path.isfile(word))  # noqa: PTH113
-    return [path for path in named if not path.is_relative_to(room.top)]
+    """Return the files outside the command's folder that *argv* names, such as its script."""
+    words = argv[:1] if room.git else argv
+    named = (Path(word) for word in words if word.startswith("/") and os.path.isfile(word))  # noqa: PTH113
+    outside = (path for path in named if not path.is_relative_to(room.top))
+    both = (file for path in outside for file in (path, path.resolve()))
+    return [file for file in both if not file.is_relative_to(room.top)]

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from mesh.features.processes.bubblewrap import find_bubblewrap
 from mesh.storage.home import Home
 from mesh.worker.confinement import enforce
 from mesh.worker.git.process import Git
-from mesh.worker.sandbox.bubblewrap import Bubblewrap, find_bubblewrap
+from mesh.worker.sandbox.bubblewrap import Bubblewrap
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import LOGINS, Login
 from mesh.worker.sandbox.policy import Policy
@@ -18,17 +19,21 @@ from mesh.worker.sandbox.wrapper import Wrapper
 from mesh.worker.shell import Shell
 
 
-def open_sandbox(home: Home, folder: Path, *, wrap: str | None, agent: str | None) -> Sandbox:
+def open_sandbox(
+    home: Home, folder: Path, *, wrap: str | None, agent: str | None, variables: Sequence[str] = ()
+) -> Sandbox:
     """Return the sandbox for commands in *folder*'s clone. Raises UsageError, Precondition."""
-    git, layout = Git(folder), Layout.of(folder)
+    git, layout = Git(folder), Layout.of(folder.resolve())
 
     def setting(key: str) -> list[str]:
-        return git.run("config", "-z", "--get-all", key).output.split("\0")[:-1]
+        values = git.run("config", "-z", "--get-all", key).output.split("\0")[:-1]
+        return [*values, *variables] if key == "mesh.allowEnv" else values
 
-    policy = Policy.read(
-        setting, layout.top if layout else folder, LOGINS.get(agent or "", Login())
-    )
-    return Wrapper(policy, home, wrap) if wrap else Bubblewrap(policy, home, find_bubblewrap())
+    top = layout.top if layout else folder
+    policy = Policy.read(setting, top, LOGINS.get(agent or "", Login()))
+    if wrap:
+        return Wrapper(policy, home, top, wrap)
+    return Bubblewrap(policy, home, top, find_bubblewrap())
 
 
 @contextmanager

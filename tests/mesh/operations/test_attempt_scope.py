@@ -57,11 +57,13 @@ async def test_it_shares_the_memory(tmp_path):
         assert len(await agent.do("recall")) == len(await anna.do("recall")) == 4
 
 
-async def test_finishing_does_not_skip_a_gate(tmp_path):
+async def test_it_finishes_its_task_unless_a_gate_must_see_its_commits(tmp_path):
     async with attempt(tmp_path) as (anna, agent, task, *_):
         await anna.do("gate_add", name="tests", run="true")
+        assert (await tool(agent, "finish", id=task, outcome="done"))["isError"]
+        await anna.do("gate_remove", name="tests")
         assert not (await tool(agent, "finish", id=task, outcome="done")).get("isError")
-        assert (await anna.do("show", node=task))["stage"] == "review"
+        assert (await anna.do("show", node=task))["stage"] == "done"
 
 
 async def test_it_has_no_other_authority(tmp_path):

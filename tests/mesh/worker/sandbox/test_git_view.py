@@ -152,3 +152,18 @@ def test_checks_and_agents_have_separate_caches_that_last(site):
         "work\n",
         "check\n",
     ]
+
+
+def test_even_plumbing_is_confined_in_a_nested_repository(site):
+    worktree = site.worktree()
+    site.sh(f"mkdir nested; echo 'gitdir: {site.origin}' > nested/.git", worktree)
+    nested = Git(site.clone).inside(worktree).inside(worktree / "nested")
+    assert nested.succeeds("rev-parse", "main")
+    site.confine()
+    assert not nested.succeeds("rev-parse", "main")
+
+
+def test_the_worker_can_tell_which_commits_the_command_made(site):
+    worktree = Worktree(Repository.open(site.clone), site.worktree())
+    run(site.confine(), f"{COMMIT}; git commit -q --allow-empty -m more", worktree.folder)
+    assert worktree.commits_made() == set(site.sh("git rev-list -2 HEAD", worktree.folder).split())

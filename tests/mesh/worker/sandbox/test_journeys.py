@@ -27,10 +27,16 @@ def wait_for(condition):
         time.sleep(0.05)
 
 
-def test_set_up_command_and_check_are_confined_and_the_task_lands(site):
+def test_set_up_command_check_and_hook_are_confined_and_the_task_lands(site):
     (site.home / "private").write_text("secret")
     confined = f"test ! -e {site.home}/private"
-    site.sh("git config mesh.sandbox true")
+    site.sh(
+        f"""
+        git config mesh.sandbox true
+        printf '#!/bin/sh\\n{confined}\\n' > pre-push.cache; chmod +x pre-push.cache
+        ln -s ../../pre-push.cache .git/hooks/pre-push
+        """
+    )
     site.start_node()
     task = site.task("Greet")
     finish = {"name": "finish", "arguments": {"id": task, "outcome": "done", "text": "Said hi"}}
@@ -123,3 +129,17 @@ def test_a_validator_confines_the_gates(site):
     site.work("--worktree", "--", "touch", "hi")
     run = site.work("--sandbox", "--", "mesh", "gate", "check")
     assert site.machine.ok("show", task)["stage"] == "done", (run.stdout, run.stderr)
+
+
+def test_a_spawned_process_can_have_the_strict_policy(site):
+    (site.home / "private").write_text("secret")
+    site.start_node()
+    site.machine.ok("config", "set", "programs", "sh")
+    script = "cat ~/private; mesh list; mesh create Planted; echo $GIVEN > seen; sleep 1000"
+    options = ("--strict-sandbox", "--env", "GIVEN=yes")
+    site.machine.ok("spawn", *options, "--", "sh", "-c", script, cwd=site.clone)
+    wait_for(lambda: (site.clone / "seen").exists() and (site.clone / "seen").read_text())
+    log = site.machine.ok("logs", "sh")["text"]
+    assert "secret" not in log and log.count("confined command cannot") == 1, log
+    assert (site.clone / "seen").read_text() == "yes\n"
+    assert site.machine.ok("stop", "sh")["status"] == "stopped"

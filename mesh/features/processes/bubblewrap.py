@@ -1,0 +1,41 @@
+"""Bubblewrap's command line, for `mesh spawn --sandbox` and for the worker's sandbox."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Literal
+
+from attrs import frozen
+
+from mesh.core.errors import Precondition
+
+
+@frozen
+class Mount:
+    """A path in the sandbox. It shows *source*, by default the same path of this machine."""
+
+    path: Path
+    access: Literal["read", "write", "empty"] = "read"
+    source: Path | None = None
+
+
+def find_bubblewrap() -> str:
+    """Return the path of bubblewrap. Raises Precondition."""
+    if (program := shutil.which("bwrap")) is None:
+        raise Precondition(
+            "--sandbox needs bubblewrap, which this machine does not have",
+            hint="install the package bubblewrap (Linux only); `mesh work` can also use --wrap",
+        )
+    return program
+
+
+def mount_options(mounts: Iterable[Mount]) -> list[str]:
+    """Return the options that make *mounts*, in that order. A missing read-only path is skipped."""
+    words: list[str] = []
+    for mount in mounts:
+        option = {"read": "--ro-bind-try", "write": "--bind", "empty": "--tmpfs"}[mount.access]
+        source = () if mount.access == "empty" else (str(mount.source or mount.path),)
+        words += (option, *source, str(mount.path))
+    return words
