@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import threading
 from collections import deque
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,6 +18,7 @@ from typing import Final
 
 from attrs import define, evolve, field
 
+from mesh.core.errors import Unavailable
 from mesh.worker.git import hooks
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
@@ -25,6 +27,8 @@ from mesh.worker.shell import Shell
 
 #: The hook's time limit for a checkpoint, because the end of the attempt waits for it.
 CHECKPOINT_S_MAX: Final = 60.0
+#: The time limit of the set-up and of the hook while the worker is being stopped.
+SHUTDOWN_S_MAX: Final = 10.0
 _NAME: Final = "pre-push"
 _PASSES_KEPT: Final = 64
 _QUOTED_CHARACTERS_MAX: Final = 2_000
@@ -58,19 +62,25 @@ class PrePush:
         folder = Path(hooks.previous_folder(self.repository))
         if (commit, branch) in self._passed or not _needs_running(self.repository.top / folder):
             return None
+        shell, is_stopping = self.shell, worktree is None and self.shell.stopping.is_set()
+        if is_stopping:
+            # The work of an interrupted attempt should still reach whoever takes the task over.
+            shell = evolve(shell, timeout_s=SHUTDOWN_S_MAX, stopping=threading.Event())
         with ExitStack() as resources:
             result = None
             if worktree is None:
                 worktree = resources.enter_context(throwaway(self.repository, commit))
-                result = prepare(worktree, self.shell, self.setup)
+                result = prepare(worktree, shell, self.setup)
             step = "the set-up for the pre-push hook" if result else "the pre-push hook"
             if result is None:
                 line, hook = update_line(commit, branch, old), self._place(folder, worktree)
                 argv = ("sh", "-c", _LAUNCHER, line, str(hook), self.via, self._url())
-                result = self.shell.run(argv, worktree.folder)
+                result = shell.run(argv, worktree.folder)
         if not result.has_failed:
             self._passed.append((commit, branch))
             return None
+        if is_stopping:
+            raise Unavailable(f"{step} {result.ending} during a shutdown")
         output = result.output[-_QUOTED_CHARACTERS_MAX:].strip()
         return f"{step} {result.ending}{': ' if output else ''}{output}"
 

@@ -36,11 +36,10 @@ def check_worker(repository: Repository, remote: Remote | None, client: Client, 
     if remote is None:
         return
     try:
-        tip = remote.fetch(client)
         if isinstance(remote, ServerRemote):
-            _check_server(remote, tip)
+            _check_server(remote, client)
         else:
-            _require_no_lfs(repository, tip)
+            _require_no_lfs(repository, remote.fetch(client))
     except NoLander:
         _require_no_lfs(repository, repository.head())
         raise
@@ -93,7 +92,7 @@ def _prefix_taken(where: str, command: str) -> Precondition:
     )
 
 
-def _check_server(remote: ServerRemote, tip: str) -> None:
+def _check_server(remote: ServerRemote, client: Client) -> None:
     link, via = remote.link, remote.via
     if link.has_branch("mesh"):
         raise _prefix_taken(
@@ -101,6 +100,7 @@ def _check_server(remote: ServerRemote, tip: str) -> None:
         )
     # The user's clone may remember a branch that has been renamed since.
     remote.repository.git.run("update-ref", "-d", link.tracking("mesh"))
+    tip = remote.fetch(client)
     # Anyone may fetch from a public repository. This logs in for writing, and sends nothing.
     link.require(link.push("--dry-run", "--force", f"{tip}:refs/heads/mesh/preflight"))
 

@@ -11,6 +11,7 @@ from mesh.worker.git import checkpoints, failures
 from mesh.worker.git.process import Result
 from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.remote import ChangeRefused, TargetRefused, TargetVanished
+from mesh.worker.protocols import Outcome
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, landed_titles, sh
 
@@ -286,3 +287,13 @@ def test_the_mesh_refuses_a_change_that_brings_lfs(worker: Workers) -> None:
     )
     with pytest.raises(ChangeRefused, match="Git LFS"):
         member.lander.remote.publish(member.client, task, "branch", commit)
+
+
+def test_an_interrupted_attempt_still_passes_a_quick_hook(worker: Workers, origin: Path) -> None:
+    member = worker(branch="main")
+    script(member.clone / ".git/hooks/pre-push", SCANNER)
+    checkout = member.begin(member.client.new("Task"))
+    sh(checkout.folder, "touch half")
+    member.workspace.shell.stopping.set()
+    member.end(checkout, Outcome.INTERRUPTED)
+    assert branches(origin) == ["main", checkout.branch.name]
