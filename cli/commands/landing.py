@@ -33,6 +33,7 @@ from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.publishing import Publisher
+from mesh.worker.git.remote import with_general_code
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.role import RoleHolder
 from mesh.worker.git.settings import GitSettings
@@ -112,7 +113,7 @@ def land(
             connection, lander, holder, watch=holder is not None if watch is None else watch
         )
     if lander.obstacles and not connection.stopping.is_set():
-        raise next(iter(lander.obstacles.values()))
+        raise with_general_code(next(iter(lander.obstacles.values())))
     counts = {name: lander.counts[name] for name in ("landed", "unchanged", "returned")}
     counts["waiting"] = waiting
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)

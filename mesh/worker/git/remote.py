@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-from mesh.core.errors import Denied, Unavailable
+from mesh.core.errors import Denied, MeshError, Unavailable
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
@@ -51,6 +51,12 @@ class ChangeRefused(Denied):
     """The server or the pre-push hook refuses a task's commits for what they contain."""
 
     code = "change_refused"
+
+
+def with_general_code(error: MeshError) -> MeshError:
+    """Return *error* as a command reports it: scripts know only `unavailable` and `denied`."""
+    general = {Offline: Unavailable, TargetRefused: Denied}.get(type(error))
+    return error if general is None else general(error.message, hint=error.hint)
 
 
 class Remote(Protocol):
