@@ -6,16 +6,19 @@ It orients a returning user: their claims, their messages, and what is ready or 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
 from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
+from cli.output.waits import cause_lines
+from mesh.core.errors import MeshError, NotFound
 
 if TYPE_CHECKING:
     from cli.app import App
 
 _MESSAGE_CHARACTERS: Final = 100
+_URGENT_LINES_MAX: Final = 12
 _COMMANDS: Final = """\
 `mesh done ID` finishes a task, `mesh release ID` releases it, `mesh claim ID` takes one,
 `mesh create TITLE` creates one. All commands: mesh help --all"""
@@ -24,20 +27,32 @@ _COMMANDS: Final = """\
 def show(app: App) -> int:
     """Print what plain `mesh` shows: the user's claimed tasks, messages and ready tasks."""
     app.session = app.session or find_session()[0]
-    app.done(None, text_of(app.call("prime"), app.call("backlog")))
+    causes = []
+    # Older nodes do not have this operation.
+    try:
+        causes = app.call("causes", {"all": True})
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+    app.done(None, text_of(app.call("prime"), app.call("backlog"), causes))
     return 0
 
 
-def text_of(data: dict[str, Any], backlog: dict[str, int]) -> str:
+def text_of(
+    data: dict[str, Any], backlog: dict[str, int], causes: Sequence[dict[str, Any]] = ()
+) -> str:
     """
     Render the user's claimed tasks, messages and ready tasks, for `mesh` without arguments.
 
-    *data* and *backlog* are the results of the `prime` and `backlog` operations.
+    The arguments are the results of the operations `prime`, `backlog` and `causes`.
     """
     lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
     if not data["running"]:
         lines.append("the node is not running, so nothing is synchronized: mesh up")
-    for title, rows in _sections(data, backlog):
+    urgent = list(cause_lines(cause for cause in causes if cause["needs_person"]))
+    if len(urgent) > _URGENT_LINES_MAX:
+        urgent[_URGENT_LINES_MAX:] = ["and more: mesh report"]
+    for title, rows in [("needs a person", urgent), *_sections(data, backlog)]:
         if rows:
             lines += ["", title, *(f"  {line}" for line in rows)]
     return "\n".join([*lines, "", _COMMANDS])

@@ -13,7 +13,7 @@ from cli.commands.join import delete_node_files
 from cli.daemon import spawn
 from cli.output import access, cluster
 from cli.parsing.from_spec import handwritten
-from mesh.core.errors import LocalError, Unknown, UsageError
+from mesh.core.errors import LocalError, MeshError, NotFound, Unknown, UsageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 from mesh.storage import attempt_logs, blobs
@@ -123,6 +123,16 @@ def audit(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if args.get("export"):
         # The node's working directory differs from the caller's.
         args["export"] = str(Path(args["export"]).expanduser().absolute())
-    data = app.call(operation.name, args, timeout_s=_AUDIT_S_MAX)
+
+    def call(what: str | None) -> Any:
+        return app.call(operation.name, {**args, "what": what}, timeout_s=_AUDIT_S_MAX)
+
+    try:
+        data = call(args.get("what"))
+    except MeshError as error:
+        from cli.commands.audit_commit import audit_revision  # noqa: PLC0415 - seldom needed
+
+        if error.code != NotFound.code or (data := audit_revision(args["what"], call)) is None:
+            raise
     app.done(data, access.audit(data))
     return 0

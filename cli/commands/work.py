@@ -23,6 +23,7 @@ from cli.worker.git_options import git_options
 from cli.worker.repository_option import RepositoryOption
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from cli.worker.start_up import keep_awake_option, start_worker
+from cli.worker.unlanded import note_unlanded
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -218,6 +219,9 @@ def _model_of(roles: Sequence[Mapping[str, Any]], role: str) -> str | None:
 def _run(app: App, worker: Worker, jobs: int) -> int:
     with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
+    if worker.landing is not None:
+        branch = worker.landing.lander.remote.branch
+        note_unlanded(worker.connection, branch, worker.task_filter.get("under"))
     if worker.failure is not None:
         raise worker.failure
     counts = {**worker.counts, **(worker.landing.lander.counts if worker.landing else {})}

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from cli.output.diagnostics import count
 from cli.output.render import UNKNOWN, fits, one_line, or_dash, peer_name, short, table
+from cli.output.waits import provenance
 from cli.output.worknodes import author
 
 #: The width of the audit table's action column.
@@ -135,7 +136,8 @@ def audit(data: dict[str, Any]) -> str:
         for entry in data["entries"]
         for action in entry["did"] or [{"did": "unknown operation", "worknode": None}]
     ]
-    lines = [table(rows, ("AT", "BY", "ACTION", "ITEM", "GRANT", "")) or "nothing was written"]
+    lines = provenance(data["task"]) if "task" in data else []
+    lines.append(table(rows, ("AT", "BY", "ACTION", "ITEM", "GRANT", "")) or "nothing was written")
     for leaf, links in data["chains"].items():
         lines += ["", f"{labels[leaf]} authorized by this chain of grants:", *map(_link, links)]
     if data["file"]:

@@ -110,6 +110,8 @@ def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
     run = attempt.get("run", attempt["attempt"])
     head = f"{run}. {attempt['outcome']:<9} {attempt['started'][:19]}Z"
     amounts = "" if attempt["outcome"] == "running" else f"  {_amounts(attempt['usage'])}"
+    if amounts and attempt.get("usage_is_partial"):
+        amounts = f"  at least {amounts.lstrip()}"
     lines = [f"    {head}  {one_line(attempt['by'])}{amounts}"]
     if attempt["reason"] and attempt["outcome"] not in {"done", "duplicate"}:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from cli.output.render import one_line
+from cli.output.waits import flag_texts
+
 
 def diff(data: Mapping[str, Any]) -> str:
     return str(data["patch"] or "").removesuffix("\n")
@@ -21,8 +24,10 @@ def diff_summary(data: Mapping[str, Any]) -> str:
     if check is not None:
         parts.append("the check passed" if check["passed"] else "the check failed")
     if landed is not None and landed["merged"]:
-        parts.append(f"landed as {landed['commit'][:12]}")
-    return ", ".join(parts)
+        # Older nodes do not send `landing`.
+        how = one_line(data["landing"]["summary"]) if data.get("landing") else "landed"
+        parts.append(f"{how} (commit {landed['commit'][:12]})")
+    return "\n  ".join([", ".join(parts), *flag_texts(data)])
 
 
 def link(data: Mapping[str, Any]) -> str:

@@ -73,5 +73,6 @@ def inbox(found: list[dict[str, Any]]) -> str:
 
 def _message(message: dict[str, Any]) -> str:
     read = f", read by {', '.join(message['read_by'])}" if message["read_by"] else ""
-    head = f"{message['from']} to {', '.join(message['to'])} at {message['at']}{read}"
+    at = f" at {message['at']}" if message["at"] else ""
+    head = f"{message['from']} to {', '.join(message['to'])}{at}{read}"
     return "\n".join([one_line(head), *(f"  {line}" for line in message["text"].splitlines())])

@@ -6,6 +6,7 @@ from typing import Any
 
 from cli.output import tasks, worknodes
 from cli.output.render import done, one_line, or_dash, short, table, truncate
+from cli.output.waits import wait_lines
 
 edit = worknodes.update
 
@@ -36,11 +37,15 @@ def unarchive(data: dict[str, Any]) -> str:
 
 
 def why(causes: list[dict[str, Any]]) -> str:
-    return "\n".join(
-        f"{'  ' * item['depth']}{short(item)}  {one_line(item['title'])}: "
-        f"{item['why'] or 'is ready'}"
-        for item in causes
-    )
+    lines = []
+    for item in causes:
+        indent = "  " * item["depth"]
+        lines.append(
+            f"{indent}{short(item)}  {one_line(item['title'])}: {item['why'] or 'is ready'}"
+        )
+        # Older nodes do not send `wait`.
+        lines += [f"{indent}    {line}" for line in wait_lines(item.get("wait"), item["why"])]
+    return "\n".join(lines)
 
 
 def log(rows: list[dict[str, Any]]) -> str:

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from cli.output.budgets import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
+from cli.output.waits import outcome_lines, wait_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
 
@@ -68,7 +69,8 @@ def show(item: dict[str, Any]) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
-    lines += _task_state(item) + history_lines(item) + _file_lines(item)
+    lines += _task_state(item) + _wait(item) + outcome_lines(item)
+    lines += history_lines(item) + _file_lines(item)
     for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _readable(name, value))
@@ -118,6 +120,19 @@ def _task_state(task: dict[str, Any]) -> list[str]:
     if task.get("expected_s") is not None:
         lines.append(f"  expected  {span(task['expected_s'])}, estimated from its siblings")
     return lines
+
+
+def _wait(task: dict[str, Any]) -> list[str]:
+    wait = task.get("wait")
+    # A question has lines of its own, and so has the reason of a failure.
+    if wait is None or wait["code"] == "question":
+        return []
+    if wait["code"] == "failed":
+        return [f"  next      mesh redrive {short(task)}"]
+    return [
+        f"  {'' if line.startswith('→') else 'waits':<9} {line}"
+        for line in wait_lines(wait, task["why"])
+    ]
 
 
 def _result(name: str, result: dict[str, Any], first_line: str | None = None) -> list[str]:

@@ -141,6 +141,11 @@ class CancelArgs(TypedDict):
     reason: str | None
 
 
+class CausesArgs(TypedDict):
+    under: str | None
+    all: bool
+
+
 class ChangeBeginArgs(TypedDict):
     node: str
     repository: str | None
@@ -883,6 +888,7 @@ class ReportArgs(TypedDict):
     node: str | None
     since: str | None
     until: str | None
+    queue: bool
 
 
 class RestartArgs(TypedDict):

@@ -165,6 +165,7 @@ class Backlog:
     _with_rules: set[WorknodeId] = field(factory=set, repr=False)
     #: Swarms that set `expires_after` for their tasks.
     _expiring: set[WorknodeId] = field(factory=set, repr=False)
+    _budgeted: set[WorknodeId] = field(factory=set, repr=False)
     _urgency: dict[WorknodeId, int] = field(factory=dict, repr=False)
     #: The ready tasks of each region, sorted by urgency.
     _order: defaultdict[str, list[tuple[int, WorknodeId]]] = field(
@@ -282,6 +283,12 @@ class Backlog:
             if self._is_in_tree(parent):
                 held.update(dict.fromkeys((parent, *ancestors_of(self.store, parent)), len(tasks)))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
+
+    def budgeted(self) -> list[WorknodeId]:
+        """Return the unarchived items on which a budget has been set, except finished tasks."""
+        self.refresh()
+        live = (at for at in self._budgeted if self._rows[at].is_open or not self._rows[at].is_task)
+        return sorted(at for at in live if at == self.store.root or self._is_in_tree(at))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
         """Return the unarchived tasks claimed by these mesh nodes (or any), most urgent first."""
@@ -649,6 +656,7 @@ class Backlog:
                 _unlink(self._tasks_below, old.parent, node)
                 _unlink(self._held_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
+        (self._budgeted.add if new and new.has_budget else self._budgeted.discard)(node)
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)

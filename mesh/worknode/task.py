@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_PLAIN
+from capability.ops import NS_PLAIN, NS_PLAN
 from capability.values import TAG_INSTANT
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -79,6 +79,8 @@ def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
 
 #: The state of every item without task operations. Never modified.
 _INITIAL_STATE: Final = TaskState(_no_order)
+#: The register is in the plan namespace, so a member who may only work cannot raise a budget.
+BUDGET: Final = (NS_PLAN, "_budget")
 
 
 @frozen
@@ -126,6 +128,7 @@ class Row:
     #: The stage, if a delivery or a question decides it: review, landing or needs_answer.
     parked: Stage | None
     is_duplicated: bool
+    has_budget: bool
 
     @property
     def is_open(self) -> bool:
@@ -196,6 +199,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
         parked=parked,
+        has_budget=(*BUDGET, REGISTER) in cells,
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
 

@@ -19,10 +19,10 @@ from mesh.observe.processes import is_running
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
 from mesh.worknode.folders import folder_writes
-from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of
+from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of, profile_id
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.store import STATUS
-from mesh.worknode.text import id_text
+from mesh.worknode.text import Json, from_json, id_text, to_json
 
 #: The agent's fields for its session name, and for the process whose exit ends the session.
 _SESSION: Final = "session"
@@ -83,6 +83,20 @@ def agent_writes(
         SetRegister(agent, NS_SELF, _SESSION, session),
         *updates,
     ]
+
+
+def profile_writes(replica: Replica, name: str, value: Json, *, node_name: str) -> list[Write]:
+    """Return the writes that set a field of this node's profile, which they create if need be."""
+    profile = profile_id(replica.store.root, replica.author)
+    creation = agent_writes(replica, "", "", node_name=node_name, region="")
+    return [*creation, SetRegister(profile, NS_SELF, name, from_json(value))]
+
+
+def profile_field(replica: Readable, author: NodeKey, name: str) -> Json:
+    """Return a field that a node has set in its profile."""
+    return to_json(
+        read_fields(replica, profile_id(replica.store.root, author)).register(NS_SELF, name)
+    )
 
 
 def _is_alive(process: str) -> bool:

@@ -9,6 +9,7 @@ are kept as they are.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Literal, TypedDict
 
@@ -28,6 +29,8 @@ _PREFIXES: Final[Mapping[Kind, str]] = {
 }
 #: The arguments that say what a tool call is about, the most telling first.
 _SUBJECTS: Final = ("command", "file_path", "filePath", "pattern", "path", "url", "query")
+#: Colours in a tool's output, and what a shell may print before an event.
+_ESCAPES: Final = re.compile(r"\x1b\[[0-?]*[ -/]*[@-~]")
 
 
 class Entry(TypedDict):
@@ -47,7 +50,7 @@ def entries_of(log: str) -> list[Entry]:
     was_delta = False
     *lines, rest = log.split("\n")
     for line in filter(None, [*(f"{line}\n" for line in lines), rest]):
-        event = _event(line)
+        event = _event(_ESCAPES.sub("", line))
         raw: list[_Part] = [("output", line)]
         parts = _parts(event)
         is_delta = event.get("delta") is True
@@ -61,7 +64,7 @@ def entries_of(log: str) -> list[Entry]:
     for entry in entries:
         if entry["kind"] != "output":
             # JSON can hold half of a surrogate pair, which cannot be sent or printed.
-            text = entry["text"].encode(errors="replace").decode().strip("\n")
+            text = _ESCAPES.sub("", entry["text"]).encode(errors="replace").decode().strip("\n")
             entry["text"] = text if entry["kind"] == "message" else _abridged(text)
     return entries
 

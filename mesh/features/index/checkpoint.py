@@ -16,7 +16,6 @@ from capability.ids import WorknodeId
 from capability.ops import NS_CONFIG
 from crdt.cells import RegisterCell
 from crdt.codec import decode_trusted, encode_trusted
-from mesh.features.index.items import ITEMS_VERSION
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state.fold import touched_by
 from mesh.replica.state.snapshot import FOLD_VERSION
@@ -104,7 +103,7 @@ def global_digest(replica: Replica) -> bytes:
     downloaded, and the redacted secrets.
     """
     # Until the log is complete, concurrent edits are not merged and approvals are undecided.
-    versions = bytes((FOLD_VERSION, RULES_VERSION, ITEMS_VERSION, replica.entry_store.is_behind))
+    versions = bytes((FOLD_VERSION, RULES_VERSION, replica.entry_store.is_behind))
     return blake2b(b"".join((versions, *sorted(redactions(replica)))), digest_size=16).digest()
 
 

@@ -39,8 +39,6 @@ from mesh.worknode.text import Json
 from mesh.worknode.unfinished import sibling_key
 from mesh.worknode.view import Views, kind_of, status_of
 
-#: Increment this when the same state gives another row, so that stored indexes are rebuilt.
-ITEMS_VERSION: Final = 1
 #: Kinds that `recall` searches.
 MEMORY_KINDS: Final = frozenset({"decision", "issue", "document", "report"})
 #: Fields that have their own column.

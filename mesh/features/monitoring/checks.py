@@ -15,11 +15,14 @@ from mesh.features.backup.schedule import OVERDUE_S, newest_age_s
 from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.monitoring.problem import Problem
 from mesh.features.policy.budgets import unknown_cost_warning, warning_of
-from mesh.features.policy.spending import tracked_spending
+from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
+from mesh.features.reporting.causes import causes, headline
+from mesh.features.reporting.waits import Found, Waits
 from mesh.node.node import Node
-from mesh.observe.processes import is_running, own_memory
-from mesh.storage.worker_registry import registrations
+from mesh.observe.processes import own_memory
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 
 Severity = Literal["low", "medium", "high", "critical"]
 #: Memory use above this is more than a typical mesh needs.
@@ -48,6 +51,7 @@ class Check:
         severity: The severity of its alerts.
         after_s: How long a problem must persist before it raises an alert.
         cool_down_s: The minimum time between alerts for the same problem.
+        is_shared: Whether every node finds the same problems; see `shared_channels`.
     """
 
     name: str
@@ -58,6 +62,7 @@ class Check:
     severity: Severity
     after_s: float = 0.0
     cool_down_s: float = 3_600.0
+    is_shared: bool = False
 
 
 async def _node(node: Node, _: str) -> list[Problem]:
@@ -133,30 +138,37 @@ async def _processes(node: Node, _: str) -> list[Problem]:
 
 
 async def _budgets(node: Node, _: str) -> list[Problem]:
+    await refresh_backlog(node, TimeSlices(node))
     await node.settled()
-    return [
-        # Exhaustion is a subject of its own, so that it is reported after the warning too.
-        Problem(f"{spending.subtree.hex()} {spending.is_exhausted}", warning, "mesh budget show")
-        for spending in tracked_spending(node)
-        if (warning := warning_of(node.replica, spending))
+    warnings = [
+        Problem(f"{spending.subtree.hex()} warning", warning, "mesh budget show")
+        for spending in all_spending(node)
+        if not spending.is_exhausted and (warning := warning_of(node.replica, spending))
     ] + [
         Problem(f"{spending.subtree.hex()} unpriced", warning, "mesh budget show")
-        for spending in tracked_spending(node)
+        for spending in all_spending(node)
         # A limit on tokens or runs still ends the spending.
         if spending.budget.runs is spending.budget.tokens is None
         and (warning := unknown_cost_warning(node.replica, spending))
     ]
+    # Exhaustion is a subject of its own, so that it is reported after the warning too.
+    return [*warnings, *map(_problem, Waits(Context(node, is_running=True)).budgets.values())]
 
 
 async def _workers(node: Node, _: str) -> list[Problem]:
+    return [*map(_problem, Waits(Context(node, is_running=True)).workers)]
+
+
+def _problem(found: Found) -> Problem:
+    return Problem(found.subject, found.wait["message"], found.wait["hint"])
+
+
+async def _landing(node: Node, _: str) -> list[Problem]:
+    await node.settled()
     return [
-        Problem(
-            worker.process.text(),
-            f"the worker with process id {worker.process.pid} has paused: {reason}",
-            "fix its command, login or quota; it resumes by itself",
-        )
-        for worker in registrations(node.home.path)
-        if (reason := worker.pause_reason()) and is_running(worker.process)
+        Problem(cause["key"], headline(cause), cause["hint"] or "see mesh report")
+        for cause in await causes(Context(node, is_running=True), node.replica.store.root)
+        if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused"}
     ]
 
 
@@ -173,7 +185,8 @@ CHECKS: Final = (
     Check("log", _log, 30, 5, False, "high", after_s=BLOCKED_S),
     Check("backups", _backups, 600, 30, False, "high"),
     Check("processes", _processes, 5, 1, False, "high", cool_down_s=60),
-    Check("budgets", _budgets, 5, 5, False, "medium"),
-    Check("workers", _workers, 5, 1, False, "high"),
+    Check("budgets", _budgets, 5, 5, False, "medium", is_shared=True),
+    Check("workers", _workers, 5, 1, False, "high", is_shared=True),
+    Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

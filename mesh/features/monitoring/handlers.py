@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TypedDict
 
 import trio
 
+from mesh.core.errors import MeshError
+from mesh.features.index.service import ready_index
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.operations.args import HealthArgs
@@ -33,6 +36,9 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     """Run every health check now."""
     results: list[CheckResult] = []
     folder = backup_folder_of(context.node)
+    # The check `landing` reads the index only if there is one.
+    with suppress(MeshError):
+        await ready_index(context.node)
     for check in CHECKS:
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -11,14 +12,16 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import MeshError
+from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
+from mesh.features.monitoring import shared_channels
 from mesh.features.monitoring.alerts import Alert, Alerts
 from mesh.features.monitoring.channels import deliver
 from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.departures import prune_peers
 from mesh.features.monitoring.peer_down import alert_writes, resolve_writes, stale_alert_writes
 from mesh.features.monitoring.problem import Problem
+from mesh.features.reporting import paused_workers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.worknode.text import iso
@@ -28,7 +31,10 @@ ATTEMPTS_MAX: Final = 4
 RETRY_S: Final = 1.0
 #: Concurrent deliveries, each of which holds a thread. Further alerts are only logged.
 CONCURRENT_ALERTS_MAX: Final = 64
+#: How often the node looks for a change in what it publishes about itself.
+PUBLISH_S: Final = 5.0
 _PEERS: Final = "peers"
+_SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
 
 
 @define(eq=False)
@@ -52,6 +58,13 @@ class Monitor:
             self._nursery = nursery
             for check in CHECKS:
                 nursery.start_soon(self._repeat, check)
+            await poll(self.node, "profile", self._publish, PUBLISH_S, starts_now=True)
+
+    async def _publish(self) -> None:
+        # A member that may only read has no profile.
+        with suppress(Denied):
+            await paused_workers.publish(self.node)
+            await shared_channels.publish(self.node, self.settings().get("alerts", ()))
 
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
@@ -88,6 +101,8 @@ class Monitor:
         settings, nursery = self.settings(), self._nursery
         assert nursery is not None, "it runs"
         for channel in settings.get("alerts", ()):
+            if alert.check in _SHARED and not shared_channels.is_sender(node, channel):
+                continue
             if self._in_flight < CONCURRENT_ALERTS_MAX:
                 server = settings.get("mail_server", "localhost")
                 nursery.start_soon(self._deliver, channel, payload, server)

@@ -21,7 +21,6 @@ from mesh.features.agents.usage import (
     total_usage,
 )
 from mesh.features.policy.spending import (
-    BUDGET,
     WARNING_SHARE,
     Budget,
     Spending,
@@ -41,6 +40,7 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.resolve import resolve
+from mesh.worknode.task import BUDGET
 from mesh.worknode.text import from_json, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}

@@ -14,7 +14,6 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, frozen
 from crdt.codec import INT_MAX
@@ -26,10 +25,9 @@ from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
+from mesh.worknode.task import BUDGET
 from mesh.worknode.text import to_json
 
-#: The register is in the plan namespace, so a member who may only work cannot raise a budget.
-BUDGET: Final = (NS_PLAN, "_budget")
 #: The share of a limit at which people are warned.
 WARNING_SHARE: Final = 0.8
 _SUMS: Final = """
@@ -110,10 +108,9 @@ def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
     ]
 
 
-def tracked_spending(node: Node) -> list[Spending]:
-    """Return the current use of each budget that this node has checked since it started."""
-    ledger = node.services.find(_Ledger)
-    subtrees = [] if ledger is None else sorted(ledger.windows)
+def all_spending(node: Node) -> list[Spending]:
+    """Return the current use of each budget, except those of finished and archived items."""
+    subtrees = node.tasks.budgeted()
     return [
         spending
         for subtree in subtrees

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta, tzinfo
 from heapq import heappush, heappushpop
-from typing import Final, TypedDict
+from typing import Final, Generic, TypedDict, TypeVar
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.agents.claim_views import actor_name, last_failure
@@ -22,14 +22,11 @@ from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.replica.replica import Replica
 from mesh.worknode.dates import WEEKDAYS, parse_instant
-from mesh.worknode.delivery import LANDED
 from mesh.worknode.duplicates import Duplication
-from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import iso, parse_duration, to_json
+from mesh.worknode.text import iso, parse_duration
 
 #: A report counts all finished tasks but lists only the latest, to stay readable.
 NAMED_MAX: Final = 1_000
@@ -53,8 +50,9 @@ class FinishedTask(WorknodeRef):
     is_agent: bool
     at: str
     took_s: int | None
-    #: The branch into which its work was merged, if it was.
-    landed_on: str | None
+
+
+_Finished = TypeVar("_Finished")
 
 
 class FailedTask(WorknodeRef):
@@ -78,7 +76,7 @@ class Contribution(TypedDict):
     took_s: int
 
 
-class Report(TypedDict):
+class Report(TypedDict, Generic[_Finished]):
     """A progress report on a subtree: task counts, time spent, LLM usage and contributors."""
 
     of: WorknodeRef
@@ -96,7 +94,7 @@ class Report(TypedDict):
     took_s: int
     sums: dict[str, float]
     usage: Usage
-    last: list[FinishedTask]
+    last: list[_Finished]
     failed: list[FailedTask]
 
 
@@ -173,8 +171,10 @@ class _Totals:
         return self._names[key]
 
 
-async def report(context: Context, args: ReportArgs) -> Report:
-    """Build a progress report for a subtree in one pass. Cost: O(items in the subtree)."""
+async def report(
+    context: Context, args: ReportArgs, describe: Callable[[FinishedTask], _Finished]
+) -> Report[_Finished]:
+    """Count a subtree in one pass, and *describe* its latest tasks. Cost: O(items in it)."""
     node, now_ms = context.node, context.node.now().wall_ms
     root = resolve(node.replica, args["node"]) if args["node"] else node.replica.store.root
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
@@ -185,19 +185,13 @@ async def report(context: Context, args: ReportArgs) -> Report:
     for row in index.rows("SELECT id, state, facts FROM item WHERE id = ?", root):
         totals.add(*row)
     await visit(index, root, "id, state, facts", lambda _, row: totals.add(*row))
-    last: list[FinishedTask] = []
+    last: list[_Finished] = []
     for at_ms, _, task, done in sorted(totals.latest, reverse=True):
         name, item = totals.name(done), reference(node.replica, task)
-        last.append(
-            {
-                **item,
-                "by": name,
-                "is_agent": done.is_agent,
-                "at": iso(at_ms),
-                "took_s": done.took_s,
-                "landed_on": _landed_on(node.replica, task),
-            }
+        finished = FinishedTask(
+            **item, by=name, is_agent=done.is_agent, at=iso(at_ms), took_s=done.took_s
         )
+        last.append(describe(finished))
         await slices.next()
     await node.settled()
     not_cancelled = totals.statuses.total() - totals.statuses["cancelled"]
@@ -222,12 +216,6 @@ async def report(context: Context, args: ReportArgs) -> Report:
         "last": last,
         "failed": totals.failed,
     }
-
-
-def _landed_on(replica: Replica, task: WorknodeId) -> str | None:
-    landing = to_json(read_fields(replica, task).register(NS_PLAIN, LANDED))
-    branch = landing.get("branch") if isinstance(landing, dict) else None
-    return branch if isinstance(branch, str) else None
 
 
 def _weekday(word: str) -> int | None:

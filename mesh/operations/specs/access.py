@@ -333,14 +333,15 @@ _RESTRICT: Final = Operation(
 
 _AUDIT: Final = Operation(
     "audit",
-    "mesh.features.access.audit:audit",
+    "mesh.features.reporting.handlers:audit",
     (
         Argument(
             "what",
-            place="NODE|AGENT|OPERATION",
+            place="NODE|AGENT|OPERATION|COMMIT",
             help=(
                 "What to audit: a node or agent by name or id, a write's id from `mesh "
-                "history`, or an item. Default: the most recent writes."
+                "history`, an item, or a commit that a task landed. "
+                "Default: the most recent writes."
             ),
         ),
         Argument(
@@ -360,7 +361,8 @@ _AUDIT: Final = Operation(
     help="Show who did what, with whose permission, and what was rejected.",
     text="Each entry is authorized by a chain of grants that starts at the founder's key. "
     "`tools/verify_audit.py` verifies an exported file offline, without trusting its exporter.",
-    answer="`what, name, entries, chains, file`; see docs/reference/json.md",
+    answer="`what, name, entries, chains, file`, and for a commit its `task`; "
+    "see docs/reference/json.md",
     errors=((3, "nothing has that name"), (4, "the name is ambiguous, or FILE exists")),
 )
 

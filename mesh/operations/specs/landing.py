@@ -88,13 +88,14 @@ def _write(
 
 _DIFF: Final = Operation(
     "diff",
-    f"{_PACKAGE}.diff:diff",
+    "mesh.features.reporting.handlers:diff",
     (_TASK,),
     effect="read",
     help="Show the code change that was made for a task.",
     text="The patch and the output of the landing check come from files attached to the task.",
     answer="`id, short, title, target, via, base, commit, patch, truncated, unavailable`, "
-    "`check` (`command, passed, output`) and `landed` (`branch, commit, merged, term`)",
+    "`check` (`command, passed, output`), `landed` (`branch, commit, merged, term`), `landing` and "
+    "`flags`",
     errors=((3, "no such task, or no commit is recorded on it"),),
     has_custom_command=True,
     may="read",

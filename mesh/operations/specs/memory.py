@@ -185,7 +185,7 @@ _TELL: Final = Operation(
 
 _INBOX: Final = Operation(
     "inbox",
-    "mesh.features.memory.messages:inbox",
+    "mesh.features.reporting.handlers:inbox",
     (
         Argument("node", place="MESSAGE", help="The id of a single message to show."),
         Argument("keep", "flag", default=False, help="Do not mark the messages as read."),
@@ -194,7 +194,8 @@ _INBOX: Final = Operation(
     effect="read",
     acts=True,
     help="Show your unread messages.",
-    text="They are marked as read, which the sender can see.",
+    text="They are marked as read, which the sender can see. Whatever holds up work until a "
+    "person acts, such as a refused login, is listed once too.",
     answer="a list of `id, short, title, from, to, text, at, read_by`",
     needs="WRITE",
     may="read",

@@ -9,17 +9,25 @@ from mesh.operations.specs.worknodes import LISTED
 
 _REPORT: Final = Operation(
     "report",
-    "mesh.features.query.reports:report",
+    "mesh.features.reporting.handlers:report",
     (
         Argument("node", place="ITEM", help="Report on this subtree. Default: everything."),
         Argument("since", value="DAY", help="Start of the period: 'this week', 7d, a date."),
         Argument("until", value="DAY", help="End of the period. Default: now."),
+        Argument(
+            "queue",
+            "flag",
+            default=False,
+            help="Show the merge queues instead: order, who checks what, and the target's state.",
+        ),
     ),
     effect="read",
-    help="Summarize the work in a subtree and who did it.",
+    help="Show what needs a person, what was finished and landed, and what it cost.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
-    "usage, last, failed`; `by` is a list of `who, is_agent, finished, took_s`; the tasks in "
-    "`last` have `by, at, took_s, landed_on`, and those in `failed` a `reason`",
+    "usage, last, failed, causes, landings, flagged, returned`, or with --queue `of, queues`; "
+    "`by` is a list of `who, is_agent, finished, took_s`; the tasks in "
+    "`last` have `by, at, took_s, landed_on, landing, flags`, and those in `failed` a "
+    "`reason`",
     errors=((3, "no such item"),),
     may="read",
 )

@@ -88,7 +88,7 @@ FAMILY: Final = Family(
         _write("unarchive", "Restore an archived item to where it was."),
         Operation(
             "why",
-            "mesh.features.tasks.shortcuts:why",
+            "mesh.features.reporting.handlers:why",
             (
                 Argument(
                     "node", required=True, place="TASK", help="The task's id, id prefix or path."
@@ -96,8 +96,8 @@ FAMILY: Final = Family(
             ),
             effect="read",
             acts=True,
-            help=("Explain why you cannot start a task, following its blockers to the root cause."),
-            answer="a list of `id, short, title, stage, why, depth`; the first is the task",
+            help=("Explain why a task waits, following its blockers to the root cause."),
+            answer="a list of `id, short, title, stage, why, wait, depth`; the first is the task",
             errors=(_MISSING,),
             may="read",
             subtree=("node",),

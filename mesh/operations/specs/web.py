@@ -67,7 +67,7 @@ _BOARD: Final = Operation(
 
 _SUMMARY: Final = Operation(
     "period_summary",
-    "mesh.features.query.period_summary:period_summary",
+    "mesh.features.reporting.handlers:period_summary",
     (
         _UNDER,
         Argument("since", default="1d", help="The start of the period: 'this week', 7d, a date."),
@@ -83,8 +83,29 @@ _SUMMARY: Final = Operation(
     effect="read",
     is_command=False,
     help="Summarize a period: outcomes, usage by worker and machine, and time series.",
-    answer="`since, until, done, failed, duplicated, usage, workers, machines, series`",
+    answer="`since, until, done, failed, duplicated, usage, workers, machines, series, "
+    "landings, flagged, returned, outcomes`",
     errors=(_MISSING, (2, "the period is not valid")),
+    may="read",
+)
+
+_CAUSES: Final = Operation(
+    "causes",
+    "mesh.features.reporting.handlers:list_causes",
+    (
+        _UNDER,
+        Argument(
+            "all",
+            "flag",
+            default=False,
+            help="Look at every open task, not only at deliveries, workers and budgets.",
+        ),
+    ),
+    effect="read",
+    is_command=False,
+    help="List what holds up work, with the next step; those that need a person come first.",
+    answer="a list of `key, code, message, hint, needs_person, is_alert, since, by, count, tasks`",
+    errors=(_MISSING,),
     may="read",
 )
 
@@ -122,4 +143,4 @@ _HEARTBEATS: Final = Operation(
     may="read",
 )
 
-FAMILY: Final = Family("web", "Work", (_BOARD, _SUMMARY, _GRAPH, _HEARTBEATS))
+FAMILY: Final = Family("web", "Work", (_BOARD, _SUMMARY, _CAUSES, _GRAPH, _HEARTBEATS))

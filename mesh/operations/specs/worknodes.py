@@ -141,16 +141,16 @@ _CREATE: Final = Operation(
 
 _SHOW: Final = Operation(
     "show",
-    "mesh.features.tree.handlers:show",
+    "mesh.features.reporting.handlers:show",
     (_NODES,),
     effect="read",
     help="Show an item with all its fields.",
     text="ITEM is an id, an id prefix, or a path of names. Example: `mesh show 4ozx`.",
     answer="the item. A task has `claim`, `result`, `alternates`, `why` it cannot start, "
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or `expected_s` (estimated from its "
-    "siblings), `attempts`, `failure`, `questions`, `escalations` and its `target` branch. Also "
-    "the attached `files`, the subtree's `usage`, the `budgets` that apply, and any non-default "
-    "`levels`",
+    "siblings), `attempts`, `failure`, `questions`, `escalations`, its `target` branch, `wait`, "
+    "`landing` and `flags`. Also the attached `files`, the subtree's `usage`, the `budgets` that "
+    "apply, and any non-default `levels`",
     errors=(_MISSING,),
     may="read",
     subtree=("node",),

@@ -30,13 +30,13 @@ export const changes = (task, files) => island('div.changes',
 
 export const isEvidence = ({ role }) => role === 'patch' || role === 'check';
 
-function content({ patch, commit, target, landed, check, truncated, unavailable }) {
+function content({ patch, commit, target, landing, check, truncated, unavailable }) {
   const files = parsePatch(patch ?? '');
   let lines = 0;
   return [
     h('p.change-summary', {},
       h('span', {}, 'Commit ', h('code', {}, commit.slice(0, 10)),
-        landed ? [' landed on ', h('code', {}, landed.branch), ' as ', h('code', {}, landed.commit.slice(0, 10))]
+        landing ? [`: ${landing.summary}`, landing.status !== 'no_changes' && [' as ', h('code', {}, landing.commit.slice(0, 10))]]
           : target && [' for ', h('code', {}, target)]),
       patch != null && h('span', {}, plural(files.length, 'file'), ' ', statistics(files.flatMap((file) => file.lines)))),
     check && h('details.file.check', { open: !check.passed },

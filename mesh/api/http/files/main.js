@@ -16,6 +16,7 @@ import * as log from './log.js';
 import { mesh } from './mesh.js';
 import * as overview from './overview.js';
 import { empty } from './parts.js';
+import { queue } from './queue.js';
 import { changed, route, start } from './router.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
@@ -28,6 +29,7 @@ const VIEWS = {
   board: board.board,
   list: list.list,
   graph,
+  queue,
   mesh,
   agents: mesh,
   tree: tree.tree,

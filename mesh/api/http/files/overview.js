@@ -1,6 +1,6 @@
 // The overview: what has happened since the last visit, and the inbox of what needs a person.
 
-import { alertLine, healthProblems } from './alerts.js';
+import { alertLine } from './alerts.js';
 import { call } from './api.js';
 import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
@@ -8,11 +8,16 @@ import { answerForm } from './decisions.js';
 import { button, h } from './dom.js';
 import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
+import { flagList, isObstacle, landingCounts, landingTag, tag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { background, perform, refresh, to, toTask } from './router.js';
 
 /** Items of one sort in the inbox. The rest appear as these are dealt with. */
 const SHOWN_MAX = 10;
+/** Tasks that are named under one cause. */
+const AFFECTED_MAX = 5;
+/** The headings of causes whose code does not make one. */
+const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', check_failed: 'Failing work on the target' };
 /** A longer absence starts a new visit. */
 const AWAY_MS = 30 * 60_000;
 const VISIT_KEY = 'mesh-visit';
@@ -44,30 +49,33 @@ export async function overview({ under, since }) {
   const periods = { ...(previousVisit && { visit: 'Since last visit' }), ...PERIODS };
   const period = since in periods ? since : Object.keys(periods)[0];
   const start = period === 'visit' ? new Date(previousVisit).toISOString() : period;
-  const [questions, reviews, board] = await Promise.all([
+  const [causes, questions, reviews, board] = await Promise.all([
+    call('causes', { under }),
     call('questions', { under }),
     call('review', { node: under }),
     call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
   ]);
   const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
   const { columns } = board;
-  const items = inbox(questions, reviews, columns.stuck, under);
+  const items = inbox(causes, questions, reviews, columns.stuck, under);
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
     alertLine(),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
-      metrics(summary),
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting']]
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
       h('div.split', {},
         panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
         h('div.stack', {}, summary && [
-          outcome('Done', 'done', summary.done, 'Nothing was finished in this period.'),
+          outcome('Done', 'done', summary.done, 'Nothing was finished in this period.', (task) => landed(summary.outcomes[task.id])),
+          notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
+          notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
           summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
-        ]))),
+        ])),
+      metrics(summary)),
   ];
 }
 
@@ -76,32 +84,44 @@ function metrics(summary) {
     h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
   const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
-    figure('Done', ({ done }) => done.count.toLocaleString(), ({ usage }) => `${plural(usage.runs, 'attempt')}, ${duration(usage.seconds)}`),
+    figure('Done', ({ done }) => done.count.toLocaleString(), ({ usage, landings }) => [
+      `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(landings) && `; ${landingCounts(landings)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
-    figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping attempts'),
+    figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
     figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
       usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced`,
     ]));
 }
 
-const outcome = (title, stage, { count: total, tasks }, none) => panel(title, total,
+const outcome = (title, stage, { count: total, tasks }, none, more = () => null) => panel(title, total,
   total === 0 ? h('p.none', {}, none) : h('ul.rows', {},
-    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), taskLink(task), time(task.at))),
+    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), taskLink(task), more(task), time(task.at))),
     total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
 
-function inbox(questions, reviews, stuck, under) {
+const landed = ({ landing, flags }) => [flags.length > 0 && tag('flagged', 'warn'), landing && landingTag(landing)];
+
+const returns = (task) => h('p.summary', {},
+  Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);
+
+const notes = (title, tasks, describe) => tasks.length > 0 && panel(title, tasks.length, h('ul.inbox', {},
+  tasks.slice(0, SHOWN_MAX).map((task) => item(task.id, null, taskLink(task), null, describe(task))),
+  tasks.length > SHOWN_MAX && h('li.none', {}, `and ${(tasks.length - SHOWN_MAX).toLocaleString()} more`)));
+
+function inbox(causes, questions, reviews, stuck, under) {
   // The message that announces a question would repeat it.
   const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((message) => !message.to.includes('people'));
   const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
-  const workers = healthProblems((check) => check === 'workers');
+  const obstacles = causes.filter(isObstacle);
+  const isWorker = ({ code }) => code === 'worker_paused';
   const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
   const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
   const groups = [
+    ['Obstacles', obstacles.filter((cause) => !isWorker(cause)), causeItem],
     ['Questions', questions, questionItem],
     ['Reviews', forPeople, reviewItem],
     ['Conflicts', conflicted(under), conflictItem],
-    ['Paused workers', workers, workerItem],
+    ['Paused workers', obstacles.filter(isWorker), causeItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
       blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
     ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
@@ -128,14 +148,18 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
     h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
     button('', 'approve', 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
   ],
+  task.held && h('p.warn', {}, sentence(task.held)),
   task.result && h('p.summary', {}, excerpt(task.result)));
 
 const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), taskLink(task),
   h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
   h('p.summary', {}, 'The description has conflicting edits.'));
 
-const workerItem = ({ found, remedy }) => item(`worker ${found}`, stageIcon('paused'),
-  h('span.title', {}, sentence(found)), null, h('p.summary', {}, sentence(remedy)));
+const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(cause.code.endsWith('paused') ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
+  [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],
+  null, waitText(cause),
+  cause.count > 0 && h('p.affected', {}, cause.tasks.slice(0, AFFECTED_MAX).map((task) => taskLink(task)),
+    cause.count > AFFECTED_MAX && h('span.meta', {}, `and ${(cause.count - AFFECTED_MAX).toLocaleString()} more`)));
 
 const stuckItem = (task) => item(`stuck ${task.id}`, stageIcon(task.stage),
   [taskLink(task), h('span.meta', {}, task.failures > 0 && `${plural(task.failures, 'failed attempt')}, `, time(task.at))],

@@ -1,6 +1,7 @@
 // The navigation: views, projects and saved views.
 
 import { button, closeMenu, draw, h, notify, openPrompt } from './dom.js';
+import { isObstacle } from './outcomes.js';
 import { count, icon } from './parts.js';
 import { background, refresh, to } from './router.js';
 
@@ -10,6 +11,7 @@ export const NAVIGATION = {
   board: ['Board', 'b', 'M2.5 2.5h4v11h-4zM9.5 2.5h4v7h-4z'],
   list: ['List', 'l', 'M6 4h7.5M6 8h7.5M6 12h7.5M2.7 4h.1M2.7 8h.1M2.7 12h.1'],
   graph: ['Graph', 'd', 'M1.5 6.2H5v3.6H1.5zM11 2h3.5v3.5H11zM11 10.5h3.5V14H11zM5 8h3M11 3.7H8v8.6h3'],
+  queue: ['Merge queue', 'q', 'M2.5 4h6M2.5 8h6M2.5 12h6M12 3.5v9M10 10.5l2 2 2-2'],
   mesh: ['Mesh', 'm', 'M8 2.5 13.5 12.5h-11zM8 2.5v6.3M2.5 12.5 8 8.8l5.5 3.7'],
   tree: ['Tree', 't', 'M3 2.5v9.5h4M3 6.5h4M9.5 6.5h4M9.5 12h4'],
 };
@@ -43,11 +45,12 @@ export function drawSidebar({ view, under }) {
 
 const group = (title, items) => items.length > 0 && h('div.group', { 'data-key': title }, h('h2', {}, title), h('ul', {}, items));
 
-/** The number of questions and reviews that wait for a person. */
+/** The number of questions, reviews and obstacles that wait for a person. */
 function waitingDecisions() {
   const questions = background('questions', 'questions') ?? [];
   const reviews = background('reviews', 'review') ?? [];
-  return questions.length + reviews.filter(({ awaits }) => awaits.includes('person')).length;
+  const obstacles = (background('obstacles', 'causes') ?? []).filter(isObstacle);
+  return obstacles.length + questions.length + reviews.filter(({ awaits }) => awaits.includes('person')).length;
 }
 
 function store(views) {

@@ -10,6 +10,7 @@ import { openForm } from './form.js';
 import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
+import { outcome, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
@@ -58,6 +59,8 @@ export async function showTask({ task: node, tab, attempt, log }) {
     h('div.main', {},
       h('h2', { id: 'sheet-title', tabindex: '-1' }, task.title || task.short),
       decision(task, reviews.find(({ id }) => id === task.id)),
+      waiting(task),
+      outcome(task),
       tabs(task, files, tab, attempt, log)),
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
@@ -109,6 +112,14 @@ function decision(task, review) {
     review.document && longResult(review.document),
     composer('reject', task.id, 'What should the next attempt change?',
       [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
+}
+
+/** Why a task waits, unless `decision` or the properties say it. */
+function waiting({ wait, stage }) {
+  const isSaid = !wait || ['question', 'review', 'failed'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
+  return !isSaid && h('section.callout', { 'data-key': 'wait', 'data-tone': wait.needs_person ? 'warn' : 'plain' },
+    h('h3', {}, wait.needs_person ? 'Needs a person' : wait.code === 'checking' ? 'Landing' : 'Waiting', wait.since && h('span.meta', {}, 'began ', time(wait.since))),
+    waitText(wait));
 }
 
 function tabs(task, files, chosen, attempt, form) {

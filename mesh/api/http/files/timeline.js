@@ -40,10 +40,10 @@ export function timeline({ created, attempts = [], fields }) {
 const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, symbol,
   h('div.body', {}, h('p.line', {}, h('span', {}, title), at && time(at)), body));
 
-function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, reason, usage, agent, model }) {
+function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, reason, usage, agent, model, usage_is_partial: isPartial }) {
   const [text, stage] = OUTCOMES[outcome] ?? [outcome, 'cancelled'];
   const facts = [by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
-    usage.cost_usd != null && money(usage.cost_usd)].filter(Boolean);
+    usage.cost_usd != null && `${isPartial ? 'at least ' : ''}${money(usage.cost_usd)}`].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
     [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,
     h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of run ${run}` }, 'Log')),

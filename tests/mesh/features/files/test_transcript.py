@@ -60,6 +60,12 @@ def test_a_streamed_message_is_joined_and_a_long_result_abridged() -> None:
     assert "    9\n    … 80 more lines …\n    90\n" in text
 
 
+def test_terminal_escapes_and_images_do_not_disturb() -> None:
+    content = [{"type": "text", "text": "\x1b[31mred\x1b[0m"}, {"type": "image", "source": {}}]
+    event = {"type": "user", "message": {"content": [{"type": "tool_result", "content": content}]}}
+    assert text_of(entries_of("\x1b[?2004h" + json.dumps(event))) == "    red\n    [image]\n"
+
+
 def damaged(value: object, rng: random.Random) -> object:
     if rng.random() < 0.1:
         return rng.choice([None, 1, True, "x", [], {}, [None], {"type": []}])

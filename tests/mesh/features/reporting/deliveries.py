@@ -38,3 +38,15 @@ async def as_lander(member: Member, step: str, task: str, **arguments: Any) -> A
 async def accept(member: Member, task: str, **arguments: Any) -> None:
     landing = {"branch": "main", "commit": merge_of(task), "merged": commit_of(task)}
     await as_lander(member, "accept", task, **{**landing, **arguments})
+
+
+async def land(member: Member, task: str, **receipt: Any) -> None:
+    passed = {"outcome": "passed", "command": "make test", "tree": "c" * 40}
+    commits = {"delivered": commit_of(task), "commit": merge_of(task)}
+    await as_lander(member, "receipt", task, **commits, **{**passed, **receipt})
+    await accept(member, task)
+
+
+async def problems(member: Member, name: str) -> list[Any]:
+    (check,) = (check for check in await member.do("health") if check["check"] == name)
+    return check["problems"]

@@ -1,0 +1,35 @@
+"""`mesh audit COMMIT` for what only git can resolve: a name, or a commit inside a task's branch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+from mesh.core.errors import MeshError, NotFound
+from mesh.worker.git.repository import Repository
+
+#: The merges after a commit that are tried. The one that landed it is nearly always the first.
+_MERGES_MAX: Final = 20
+
+
+def audit_revision(name: str, audit: Callable[[str], Any]) -> Any:
+    """Return the audit of the task that brought the revision *name* here; None if none did."""
+    try:
+        repository = Repository.open(Path.cwd())
+        commit = repository.git("rev-parse", "--verify", "--end-of-options", f"{name}^{{commit}}")
+        ancestry = ("--merges", "--ancestry-path", "--topo-order", "--reverse", "--all")
+        merges = repository.git("rev-list", *ancestry, f"^{commit}").split()
+    except MeshError:
+        return None
+    with suppress(NotFound):
+        return audit(commit)
+    for merge in merges[:_MERGES_MAX]:
+        if not repository.contains(f"{merge}^", commit):
+            with suppress(NotFound):
+                found = audit(merge)
+                # An agent that merges the target into its branch did not write those commits.
+                if "task" in found and found["task"]["landing"]["commit"] == merge:
+                    return found
+    return None

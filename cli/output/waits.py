@@ -1,0 +1,123 @@
+"""Text output for waits, their causes, landings and merge queues."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any, Final
+
+from cli.output.render import elapsed, one_line, seconds_since, table, truncate
+
+_MESSAGE_CHARACTERS: Final = 300
+#: Where a cause has one message for all its tasks, a few of them are enough.
+_EXAMPLES_MAX: Final = 5
+
+
+def brief_message(text: str) -> str:
+    """Fit a message into a line. Of several lines, the last often has the error itself."""
+    first, *rest = [line.strip() for line in text.splitlines() if line.strip()] or [""]
+    if len(whole := " ".join([first, *rest])) <= _MESSAGE_CHARACTERS or not rest:
+        return truncate(whole, _MESSAGE_CHARACTERS)
+    return " … ".join(truncate(line, _MESSAGE_CHARACTERS // 2) for line in (first, rest[-1]))
+
+
+def _lasted(wait: Mapping[str, Any]) -> str:
+    return f" (for {elapsed(seconds_since(wait['since']))})" if wait["since"] else ""
+
+
+def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
+    """Return a wait's reason, unless it only repeats what was *said*, and its next step."""
+    if wait is None:
+        return []
+    is_repeated = wait["message"] == f"it {said}"
+    return [
+        *([] if is_repeated else [brief_message(wait["message"]) + _lasted(wait)]),
+        *([f"→ {one_line(wait['hint'])}"] if wait["hint"] else []),
+    ]
+
+
+def cause_lines(causes: Iterable[Mapping[str, Any]]) -> Iterator[str]:
+    """Yield each cause, the tasks that it holds up, and the next step."""
+    for cause in causes:
+        tasks, count = cause["tasks"], cause["count"]
+        is_list = any(task["message"] for task in tasks)
+        yield (
+            f"{cause['message']}: {count}"
+            if is_list
+            else brief_message(cause["message"]) + _lasted(cause)
+        )
+        shown = tasks if is_list else tasks[:_EXAMPLES_MAX]
+        for task in shown:
+            message = f": {brief_message(task['message'])}" if task["message"] else ""
+            yield f"  {task_line(task)}{message}"
+        if count > len(shown):
+            yield f"  and {count - len(shown)} more"
+        if cause["hint"]:
+            yield f"  → {one_line(cause['hint'])}"
+
+
+def task_line(task: Mapping[str, Any]) -> str:
+    return f"{task['short']}  {truncate(one_line(task['title']))}"
+
+
+def flag_texts(outcome: Mapping[str, Any]) -> list[str]:
+    return [one_line(flag["message"]) for flag in outcome.get("flags", ())]
+
+
+def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
+    """Return the lines of `show` and `audit` on a landing. Older nodes send none of it."""
+    lines, landing = [], outcome.get("landing")
+    if landing is not None:
+        commit = "" if landing["status"] == "no_changes" else f" (commit {landing['commit'][:12]})"
+        lines.append(f"  landing   {one_line(landing['summary'])}{commit}")
+    if receipt := landing and landing["receipt"]:
+        if receipt["command"]:
+            tree = f" on tree {receipt['tree'][:12]}" if receipt["tree"] else ""
+            lines.append(f"  check     {one_line(receipt['command'])}: {receipt['outcome']}{tree}")
+        lines.append(f"  receipt   by {one_line(receipt['by'])} at {receipt['at']}")
+        approvals = (f"{one['kind']} by {one['by']}" for one in receipt["approvals"])
+        lines.append(f"  approvals {one_line(', '.join(approvals)) or 'none'}")
+    return lines + [f"  flag      {text}" for text in flag_texts(outcome)]
+
+
+def provenance(task: Mapping[str, Any]) -> list[str]:
+    """Return the head of `mesh audit COMMIT`."""
+    lines = [task_line(task), f"  author    {one_line(task['author'])}"]
+    if run := task["run"]:
+        names = ", ".join(filter(None, (run["by"], run["agent"], run["model"])))
+        lines.append(f"  agent     {one_line(names)} (run {run['run']})")
+    return [*lines, *outcome_lines(task), ""]
+
+
+def queues(found: list[Mapping[str, Any]]) -> str:
+    """Render `mesh report --queue`."""
+    return "\n\n".join("\n".join(_queue(queue)) for queue in found) or "nothing is waiting to land"
+
+
+def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
+    repository = f" of repository {queue['repository'][:8]}" if queue["repository"] else ""
+    state = "fails its check" if queue["failing"] else "no failure is known"
+    yield f"{one_line(queue['branch'])}{repository}: {queue['count']} waiting; {state}"
+    waits = [task["wait"] for task in queue["tasks"] if task["wait"] and task["wait"]["hint"]]
+    # The table has little room, so each obstacle is given in full once.
+    obstacles: dict[str, Mapping[str, Any]] = {}
+    for wait in [*queue["problems"], *waits]:
+        obstacles.setdefault(
+            wait["code"] + (wait["message"] if wait["code"] == "lander_paused" else ""), wait
+        )
+    rows = [
+        (
+            place,
+            task["short"],
+            (wait := task["wait"] or {}).get("code", "").replace("_", " "),
+            elapsed(seconds_since(wait["since"])) if wait.get("since") else "-",
+            wait.get("by") or "-",
+            truncate(one_line(task["title"])) + (" (repair)" if task["is_repair"] else ""),
+        )
+        for place, task in enumerate(queue["tasks"], 1)
+    ]
+    if rows:
+        yield table(rows, ("#", "ID", "STATE", "FOR", "WHERE", "TITLE"))
+    if queue["count"] > len(rows):
+        yield f"and {queue['count'] - len(rows)} more"
+    for wait in obstacles.values():
+        yield from (f"  {line}" for line in wait_lines(wait, None))

@@ -1,0 +1,96 @@
+"""The account of a period: how its tasks landed, which are flagged, and which were returned."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from mesh.features.index.items import State
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import TASKS, Where, latest_ended
+from mesh.features.landing.receipts import LandingStatus
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.tasks.returns import returns_of
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import iso
+
+#: The latest completed tasks that are read, and as many others.
+READ_MAX: Final = 1_000
+
+
+class FlaggedTask(WorknodeRef):
+    """A completed task with something unusual about it."""
+
+    flags: list[Flag]
+
+
+class ReturnedTask(WorknodeRef):
+    """A task that landers sent back: how often for each cause, and the latest reason."""
+
+    stage: Stage | None
+    returns: dict[str, int]
+    reason: str
+
+
+class Account(TypedDict):
+    """
+    What became of the deliveries of a period.
+
+    `landings` counts the completed tasks by `LandingStatus`. If `is_partial`, there were too many
+    tasks, and only the latest are covered.
+    """
+
+    landings: dict[str, int]
+    flagged: list[FlaggedTask]
+    returned: list[ReturnedTask]
+    is_partial: bool
+
+
+async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: int) -> Account:
+    node, slices = context.node, TimeSlices(context.node)
+    index, period = await current_index(node), (since_ms, until_ms)
+    is_done = Where(f"state = {State.DONE}")
+    count, done = await latest_ended(
+        index, root, is_done & Where("ended_ms BETWEEN ? AND ?", period), READ_MAX
+    )
+    # `ended_ms` is when the status was last set, which delivering does too.
+    was_delivered = Where(f"state != {State.DONE} AND ended_ms > 0") | Where(
+        "ended_ms > ?", (until_ms,)
+    )
+    others, rest = await latest_ended(index, root, TASKS & was_delivered, READ_MAX)
+    statuses, flagged, returned = Counter[str](), list[FlaggedTask](), list[ReturnedTask]()
+    own = node.tasks.row(root)
+    if own is not None and own.is_task:
+        is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
+        (done if is_counted else rest).append((own.ended_ms, root))
+    for _, task in done:
+        outcome = outcome_of(node.replica, task)
+        if outcome["landing"] is not None:
+            statuses[outcome["landing"]["status"]] += 1
+        if outcome["flags"]:
+            flagged.append({**reference(node.replica, task), "flags": outcome["flags"]})
+        await slices.next()
+    for _, task in (*rest, *done):
+        returns = [
+            r for r in returns_of(node.replica, task) if iso(since_ms) <= r["at"] <= iso(until_ms)
+        ]
+        if returns:
+            returned.append(
+                {
+                    **reference(node.replica, task),
+                    "stage": node.tasks.stage(task, node.now().wall_ms),
+                    "returns": dict(Counter(one["cause"] for one in returns)),
+                    "reason": returns[-1]["reason"].removeprefix("Not landed: ").partition("\n")[0],
+                }
+            )
+        await slices.next()
+    return {
+        "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
+        "flagged": flagged,
+        "returned": returned,
+        "is_partial": max(count, others) > READ_MAX,
+    }

@@ -1,0 +1,159 @@
+"""Waits grouped by their cause, together with the problems that no task has met yet."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from capability.ids import WorknodeId
+from mesh.features.index.subtrees import inside
+from mesh.features.landing.target_state import Finding, TargetState, target_states
+from mesh.features.landing.waits import TARGET_FAILING
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.reporting.incidents import incidents
+from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import iso
+
+#: Tasks that a cause names; all are counted.
+NAMED_MAX: Final = 20
+_MESSAGE_CHARACTERS_MAX: Final = 1_000
+#: Waits in which nothing is wrong, and for which there is nothing to do.
+_ROUTINE: Final = frozenset({"checking", "queued"})
+_INCIDENTS: Final = {
+    "despite_cancellation": "landed despite cancellation",
+    "check_failed": "pushed without a lander, and failed the check afterwards",
+}
+_HANDLED: Final = "see mesh diff TASK, and revert it if need be; then: mesh comment TASK TEXT"
+
+
+class WaitingTask(WorknodeRef):
+    """A task under a cause; `message` is None unless it says more than the cause does."""
+
+    message: str | None
+
+
+class Cause(Wait):
+    """
+    One reason for which `count` tasks wait, which may be none.
+
+    Attributes:
+        key: Stays the same for as long as the cause lasts.
+        is_alert: The cause raises an alert. Questions, reviews and failed tasks do not: they are
+            the normal course of work, and escalations exist for them.
+    """
+
+    key: str
+    is_alert: bool
+    count: int
+    tasks: list[WaitingTask]
+
+
+async def causes(context: Context, root: WorknodeId, *, is_complete: bool = False) -> list[Cause]:
+    """
+    Return the causes of the waits at and below *root*, those that need a person first.
+
+    Unless *is_complete*, only deliveries are looked at, so the cost is not O(open tasks).
+    """
+    node, slices = context.node, TimeSlices(context.node)
+    await refresh_backlog(node, slices)
+    groups, is_inside, waits = _Groups(context), inside(node.replica.store, root), Waits(context)
+    for task, flag in await incidents(context):
+        if is_inside(task):
+            code, row = flag["code"], node.tasks.row(task)
+            at = iso(row.ended_ms if row else 0)
+            # Those of one hour probably have one cause. A later one deserves another alert.
+            hour = at.partition(":")[0]
+            groups.add(Found(new_wait(code, _INCIDENTS[code], _HANDLED, since=at), hour), task)
+    for state in target_states(context):
+        groups.add_all(target_problems(state))
+    groups.add_all(waits.workers)
+    groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))
+    tasks = node.tasks.open() if is_complete else node.tasks.parked(Stage.LANDING, Stage.REVIEW)
+    for task in tasks:
+        if is_inside(task) and (found := waits.of(task)) and found.wait["code"] not in _ROUTINE:
+            groups.add(found, task)
+        await slices.next()
+    found_causes = [
+        cause
+        for cause in groups.causes.values()
+        if not (is_complete and cause["code"] == "budget" and not cause["count"])
+    ]
+    for cause in found_causes:
+        if cause["count"] == 1 and cause["code"] in {*KINDS, *_INCIDENTS}:
+            cause["hint"] = cause["hint"].replace("TASK", cause["tasks"][0]["short"])
+    return sorted(found_causes, key=lambda c: (not c["needs_person"], not c["is_alert"]))
+
+
+def target_problems(state: TargetState) -> Iterator[Found]:
+    """Yield what is wrong with a target, and with the machines that check it."""
+    branch, subject = state["branch"], target_subject(state["repository"], state["branch"])
+    if (failing := state["failing"]) is not None:
+        repair, hint = state["repair"], f"push a fix to {branch}"
+        is_moving = repair is not None and repair["stage"] in {Stage.RUNNING, Stage.LANDING}
+        if repair is not None:
+            stage = f"its repair, task {repair['short']}, is in the stage {repair['stage']}"
+            hint = stage if is_moving else f"{stage}: see mesh why {repair['short']}, or {hint}"
+        message = f"{branch} fails its check at {failing['commit'][:12]}{_details(failing)}"
+        wait = new_wait(TARGET_FAILING, message, hint, needs_person=not is_moving)
+        yield Found({**wait, "by": failing["by"]}, subject)
+    for finding in state["paused"]:
+        message = (
+            f"the lander on {finding['by']} has paused, since {branch} fails its check there and "
+            f"passes on {finding['passes_on']}{_details(finding)}"
+        )
+        wait = new_wait("lander_paused", message, f"fix the check's tools on {finding['by']}")
+        yield Found({**wait, "by": finding["by"]}, f"{subject} {finding['node_id']}")
+
+
+def _details(finding: Finding) -> str:
+    last_line = finding["output"].strip().rpartition("\n")[2][:200]
+    return f" ({finding['command']})" + (f": {last_line}" if last_line else "")
+
+
+class _Groups:
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self.causes: dict[str, Cause] = {}
+
+    def add_all(self, problems: Iterable[Found]) -> None:
+        for found in problems:
+            self.add(found, None)
+
+    def add(self, found: Found, task: WorknodeId | None) -> None:
+        wait, code = found.wait, found.wait["code"]
+        if not wait["hint"] and not wait["needs_person"] and not found.subject:
+            return
+        key = f"{code} {found.subject}".rstrip()
+        cause = self.causes.get(key)
+        if cause is None:
+            cause = self.causes[key] = Cause(**wait, key=key, is_alert=False, count=0, tasks=[])
+            if code in KINDS:
+                cause["message"], cause["hint"] = KINDS[code][0], KINDS[code][1].format(task="TASK")
+            cause["message"] = _shortened(cause["message"])
+        cause["needs_person"] |= wait["needs_person"]
+        cause["since"] = min(filter(None, (cause["since"], wait["since"])), default=None)
+        is_unusual = code == "held" or code not in KINDS
+        cause["is_alert"] = code == TARGET_FAILING or (is_unusual and cause["needs_person"])
+        if task is not None:
+            cause["count"] += 1
+            if cause["count"] <= NAMED_MAX:
+                message = _shortened(wait["message"]) if code in KINDS else None
+                named = reference(self._context.node.replica, task)
+                cause["tasks"].append({**named, "message": message})
+
+
+def _shortened(text: str) -> str:
+    """Keep the beginning and the end of a long message, since an error is at either."""
+    half = _MESSAGE_CHARACTERS_MAX // 2
+    return text if len(text) <= _MESSAGE_CHARACTERS_MAX else f"{text[:half]} … {text[-half:]}"
+
+
+def headline(cause: Cause) -> str:
+    """Describe a cause and its first tasks in one text, for an alert or a message."""
+    named = ", ".join(task["short"] for task in cause["tasks"][:3])
+    more = f" and {cause['count'] - 3} more" if cause["count"] > 3 else ""
+    noun = "task" if cause["count"] == 1 else "tasks"
+    return f"{cause['message']} ({noun} {named}{more})" if named else cause["message"]

@@ -1,0 +1,221 @@
+"""The operations that tell people about waits and landings. Most extend one of a lower feature."""
+
+from __future__ import annotations
+
+from typing import TypedDict, cast
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.core.errors import NotFound
+from mesh.features.access import audit as log_audit
+from mesh.features.landing import diff as patches
+from mesh.features.landing.receipts import LandingStatus
+from mesh.features.memory import messages
+from mesh.features.memory.handlers import caller_name, title_from
+from mesh.features.query import period_summary as summaries
+from mesh.features.query import reports
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.query.subtree_tasks import subtree_root
+from mesh.features.reporting.account import Account, account
+from mesh.features.reporting.causes import Cause, causes, headline
+from mesh.features.reporting.commits import (
+    COMMIT_PREFIX,
+    Provenance,
+    provenance_of,
+    task_of_commit,
+)
+from mesh.features.reporting.outcomes import Outcome, outcome_of
+from mesh.features.reporting.queues import Queue, queues
+from mesh.features.reporting.waits import Wait, Waits
+from mesh.features.tasks import shortcuts
+from mesh.features.tree import handlers as items
+from mesh.operations.args import (
+    AuditArgs,
+    CausesArgs,
+    DiffArgs,
+    InboxArgs,
+    PeriodSummaryArgs,
+    ReportArgs,
+    ShowArgs,
+    WhyArgs,
+)
+from mesh.operations.context import Context
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
+from mesh.worknode.view import kind_of
+
+
+class TaskDetails(items.TaskDetails, Outcome):
+    """A task in `mesh show`."""
+
+    wait: Wait | None
+
+
+class Explanation(shortcuts.Cause):
+    """A line of `mesh why`."""
+
+    wait: Wait | None
+
+
+class DiffView(patches.DiffView, Outcome):
+    """The result of `mesh diff`."""
+
+
+class FinishedTask(reports.FinishedTask, Outcome):
+    """A task in `last`. `landed_on` is the branch that gained its work, if any did."""
+
+    landed_on: str | None
+
+
+class Report(reports.Report[FinishedTask], Account):
+    """The result of `mesh report`."""
+
+    causes: list[Cause]
+
+
+class QueueReport(TypedDict):
+    """The result of `mesh report --queue`."""
+
+    of: WorknodeRef
+    queues: list[Queue]
+
+
+class PeriodSummary(summaries.PeriodSummary, Account):
+    """The figures of the overview; `outcomes` has those of the tasks in `done`, by id."""
+
+    outcomes: dict[str, Outcome]
+
+
+class CommitAudit(log_audit.AuditResult):
+    """The result of `mesh audit COMMIT`. The entries are those of its `task`."""
+
+    task: Provenance
+
+
+def _id(item: WorknodeRef) -> WorknodeId:
+    found = id_bytes(item["id"])
+    assert found is not None
+    return found
+
+
+def _wait(waits: Waits, task: WorknodeId) -> Wait | None:
+    found = waits.of(task)
+    return None if found is None else found.wait
+
+
+async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | TaskDetails:
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    if kind_of(replica.store, item) not in CLAIMABLE:
+        return await items.show(context, args)
+    details = cast("items.TaskDetails", await items.show(context, args))
+    return {**details, **outcome_of(replica, item), "wait": _wait(Waits(context), item)}
+
+
+async def why(context: Context, args: WhyArgs) -> list[Explanation]:
+    waits = Waits(context)
+    return [
+        {**line, "wait": _wait(waits, _id(line))} for line in await shortcuts.why(context, args)
+    ]
+
+
+async def diff(context: Context, args: DiffArgs) -> DiffView:
+    view = await patches.diff(context, args)
+    return {**view, **outcome_of(context.node.replica, _id(view))}
+
+
+async def list_causes(context: Context, args: CausesArgs) -> list[Cause]:
+    return await causes(context, subtree_root(context, args["under"]), is_complete=args["all"])
+
+
+async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
+    replica, root = context.node.replica, subtree_root(context, args["node"])
+    if args["queue"]:
+        return {"of": reference(replica, root), "queues": await queues(context, root)}
+
+    def finished(task: reports.FinishedTask) -> FinishedTask:
+        outcome = outcome_of(replica, _id(task))
+        landing = outcome["landing"]
+        has_changes = landing is not None and landing["status"] is not LandingStatus.NO_CHANGES
+        branch = landing["branch"] if landing and has_changes else None
+        return {**task, **outcome, "landed_on": branch}
+
+    counts = await reports.report(context, args, finished)
+    return {
+        **counts,
+        **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
+        "causes": await causes(context, root, is_complete=True),
+    }
+
+
+async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
+    summary = await summaries.period_summary(context, args)
+    root, replica = subtree_root(context, args["under"]), context.node.replica
+    return {
+        **summary,
+        **await account(context, root, _ms(summary["since"]), _ms(summary["until"])),
+        "outcomes": {
+            task["id"]: outcome_of(replica, _id(task)) for task in summary["done"]["tasks"]
+        },
+    }
+
+
+def _ms(instant: str | None) -> int:
+    return 0 if instant is None else parse_nanoseconds(instant) // 1_000_000
+
+
+@define(eq=False)
+class _Announced:
+    """Who has seen each current cause in the inbox. A restart shows them once more."""
+
+    readers: dict[str, set[str]] = field(factory=dict)
+
+
+async def inbox(context: Context, args: InboxArgs) -> list[messages.MessageView]:
+    """Return the caller's unread messages, after one for each cause of an alert."""
+    found = await messages.inbox(context, args)
+    if args["sent"] or args["node"]:
+        return found
+    replica, announced = context.node.replica, context.services.get(_Announced)
+    alerts = [cause for cause in await causes(context, replica.store.root) if cause["is_alert"]]
+    announced.readers = {c["key"]: announced.readers.get(c["key"], set()) for c in alerts}
+    unread = [c for c in alerts if caller_name(context) not in announced.readers[c["key"]]]
+    for cause in () if args["keep"] else unread:
+        announced.readers[cause["key"]].add(caller_name(context))
+    return [*(_message(context, cause) for cause in unread), *found]
+
+
+def _message(context: Context, cause: Cause) -> messages.MessageView:
+    """Present a cause as a message, with the id of its first task or else of the root."""
+    replica = context.node.replica
+    about = cause["tasks"][0] if cause["tasks"] else reference(replica, replica.store.root)
+    return {
+        "id": about["id"],
+        "short": about["short"],
+        "title": title_from(cause["message"]),
+        "from": cause["by"] or context.node.name,
+        "to": [messages.PEOPLE],
+        "text": f"{headline(cause)}\n→ {cause['hint']}" if cause["hint"] else headline(cause),
+        "at": cause["since"],
+        "read_by": [],
+    }
+
+
+async def audit(context: Context, args: AuditArgs) -> log_audit.AuditResult | CommitAudit:
+    """Audit a node, an agent, an entry or an item; if the name is none of these, a commit."""
+    try:
+        return await log_audit.audit(context, args)
+    except NotFound:
+        prefix = (args["what"] or "").strip().lower()
+        if not COMMIT_PREFIX.fullmatch(prefix):
+            raise
+    task = await task_of_commit(context, prefix)
+    if task is None:
+        raise NotFound(
+            f"{prefix} is not a node, a write, an item, or a commit that a task landed",
+            hint="for a commit inside a task's branch, run this in a clone that has its merge",
+        )
+    entries = await log_audit.audit(context, {**args, "what": id_text(task)})
+    entries |= {"what": "commit", "name": prefix}
+    return CommitAudit(**entries, task=provenance_of(context, task))

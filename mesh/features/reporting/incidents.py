@@ -1,0 +1,79 @@
+"""
+Incidents: work that is on its target and should not be.
+
+No state ends one, so it counts as handled when someone comments on the task, or after a few days.
+"""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN
+from crdt.classes import define, field
+from mesh.features.index.items import State
+from mesh.features.index.service import index_of, ready_index
+from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.replica.replica import Replica
+from mesh.worknode.cancellation import CANCELLED
+from mesh.worknode.delivery import LANDED
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import is_archived
+from mesh.worknode.reading import log, read_fields
+
+#: From a Friday evening to the Monday evening after it.
+INCIDENT_MS: Final = 3 * 86_400_000
+#: The latest completed tasks that are looked at.
+LOOKED_AT_MAX: Final = 2_000
+_CODES: Final = frozenset({"despite_cancellation", "check_failed"})
+_RECENT: Final = f"""
+    SELECT id, parent, changed_hlc FROM item
+    WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
+    ORDER BY ended_ms DESC LIMIT {LOOKED_AT_MAX}
+"""  # noqa: S608 - constants only
+
+
+@define(eq=False)
+class _Known:
+    """The flags of recent tasks, by task, its last change, and whether an ancestor is cancelled."""
+
+    flags: dict[tuple[WorknodeId, int, bool], list[Flag]] = field(factory=dict)
+
+
+async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
+    """Return the incidents that are not handled, the latest first. Cost: O(recent tasks)."""
+    node = context.node
+    # The monitor of an embedded node is no reason to build an index.
+    is_wanted = context.operation or index_of(node).exists
+    index = await ready_index(node) if is_wanted else None
+    known, slices = node.services.get(_Known), TimeSlices(node)
+
+    @cache
+    def is_cancelled(parent: WorknodeId) -> bool:
+        rows = map(node.tasks.row, lineage(node.replica.store, parent))
+        return any(row is not None and row.status == CANCELLED for row in rows)
+
+    if index is not None:
+        flags = {}
+        for task, parent, changed_hlc in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
+            key = task, changed_hlc, is_cancelled(parent)
+            flags[key] = known.flags[key] if key in known.flags else _flags(node.replica, task)
+            await slices.next()
+        known.flags = flags
+    return [
+        (task, flag)
+        for (task, _, _), found in known.flags.items()
+        for flag in found
+        if not is_archived(node.replica.store, task)
+    ]
+
+
+def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
+    landed_hlc = read_fields(replica, task).stamp(NS_PLAIN, LANDED)
+    comments = log(replica, task, NS_COMMENT, "comments")
+    if landed_hlc < 0 or (comments and comments[-1][0] > landed_hlc):
+        return []
+    return [flag for flag in outcome_of(replica, task)["flags"] if flag["code"] in _CODES]

@@ -1,0 +1,101 @@
+"""How a task's work reached its target, and what a person should know before trusting it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal, TypedDict, assert_never
+
+from capability.ids import WorknodeId
+from mesh.features.agents.usage import runs_of
+from mesh.features.landing.receipts import LandingStatus, Receipt, landing_status, receipt_of
+from mesh.features.landing.records import landing_of
+from mesh.replica.replica import Replica
+from mesh.worknode.cancellation import is_landed_despite_cancellation
+from mesh.worknode.task_state import is_ok
+
+
+class LandingView(TypedDict):
+    """What is known of a landing; `summary` is its `status` in words."""
+
+    status: LandingStatus
+    summary: str
+    branch: str
+    commit: str
+    receipt: Receipt | None
+
+
+class Flag(TypedDict):
+    """Something unusual about a task's work."""
+
+    code: Literal["despite_cancellation", "check_failed", "check_changed", "flaky", "no_verdict"]
+    message: str
+
+
+class Outcome(TypedDict):
+    """The part that `show`, `report`, `diff`, `audit` and the web UI have in common."""
+
+    landing: LandingView | None
+    flags: list[Flag]
+
+
+def outcome_of(replica: Replica, task_id: WorknodeId) -> Outcome:
+    landing, status = landing_of(replica, task_id), landing_status(replica, task_id)
+    if landing is None or status is None:
+        return {"landing": None, "flags": list(_run_flags(replica, task_id))}
+    branch, receipt = landing["branch"], receipt_of(replica, task_id)
+    if status is LandingStatus.NO_CHANGES:
+        receipt = None
+    view: LandingView = {
+        "status": status,
+        "summary": _summary(status, branch, receipt),
+        "branch": branch,
+        "commit": landing["commit"],
+        "receipt": receipt,
+    }
+    flags = [*_landing_flags(replica, task_id, receipt), *_run_flags(replica, task_id)]
+    return {"landing": view, "flags": flags}
+
+
+def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str:
+    match status:
+        case LandingStatus.CHECKED:
+            return f"landed on {branch}, checked"
+        case LandingStatus.UNCHECKED:
+            return f"landed on {branch} without a check"
+        case LandingStatus.NO_CHANGES:
+            return "no changes"
+        case LandingStatus.NO_RECEIPT:
+            return f"landed on {branch}, no receipt"
+        case LandingStatus.FOUND:
+            has_passed = receipt is not None and receipt["outcome"] == "passed"
+            return f"found on {branch} unchecked{', then passed' if has_passed else ''}"
+        case _:
+            assert_never(status)
+
+
+def _landing_flags(
+    replica: Replica, task_id: WorknodeId, receipt: Receipt | None
+) -> Iterator[Flag]:
+    if is_landed_despite_cancellation(replica.store, task_id):
+        yield {"code": "despite_cancellation", "message": "landed despite cancellation"}
+    if receipt is None:
+        return
+    if receipt["outcome"] == "failed":
+        yield {"code": "check_failed", "message": "its check failed after it was pushed"}
+    if files := ", ".join(receipt["check_files"]):
+        yield {"code": "check_changed", "message": f"changes the check itself: {files}"}
+    if receipt["flaky"]:
+        yield {"code": "flaky", "message": "flaky: the check failed once, then passed"}
+
+
+def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
+    kept = [
+        run
+        for run in runs_of(replica, task_id)
+        if run.is_delivered or (run.result and is_ok(run.result))
+    ]
+    if kept and kept[-1].reported.no_verdict:
+        yield {
+            "code": "no_verdict",
+            "message": "no verdict: the agent did not say that it was done",
+        }

@@ -1,0 +1,79 @@
+"""
+The paused workers of every machine.
+
+Each node reads its own from the worker registry, and copies them to its profile for the others. It
+writes when a worker pauses or resumes, and seldom when only the reason changes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final, TypedDict
+
+from capability.ops import NS_SELF
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import is_unresponsive
+from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.node.node import Node
+from mesh.observe.processes import is_running
+from mesh.operations.context import Context
+from mesh.storage.worker_registry import registrations
+from mesh.worknode.node_profile import has_left, profile_id
+from mesh.worknode.reading import read_fields
+
+_FIELD: Final = "_paused_workers"
+#: Workers of one machine, and the characters of a reason, so that they fit in one field.
+WORKERS_MAX: Final = 16
+_REASON_CHARACTERS_MAX: Final = 300
+#: Each probe of a paused worker may word its error differently.
+REWORD_MS: Final = 30 * 60_000
+
+
+class PausedWorker(TypedDict):
+    """A `mesh work` process that takes no tasks."""
+
+    node_id: str
+    machine: str
+    pid: str
+    reason: str
+
+
+def _own(node: Node) -> dict[str, str]:
+    paused = [
+        (str(worker.process.pid), reason[:_REASON_CHARACTERS_MAX])
+        for worker in registrations(node.home.path)
+        if (reason := worker.pause_reason()) and is_running(worker.process)
+    ]
+    return dict(paused[:WORKERS_MAX])
+
+
+async def publish(node: Node) -> None:
+    """Tell the other nodes which of this machine's workers have paused, if that has changed."""
+    await node.settled()
+    replica, own = node.replica, _own(node)
+    published = profile_field(replica, node.node_key, _FIELD) or {}
+    if own == published:
+        return
+    profile = read_fields(replica, profile_id(replica.store.root, node.node_key))
+    is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, _FIELD)) < REWORD_MS
+    if not (is_recent and isinstance(published, dict) and own.keys() == published.keys()):
+        await node.submit(profile_writes(replica, _FIELD, own or None, node_name=node.name))
+
+
+def paused_workers(context: Context) -> Iterator[PausedWorker]:
+    """Yield the paused workers of this machine, and of the others that are responsive."""
+    node, replica = context.node, context.node.replica
+    for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
+        is_own = author == node.node_key
+        paused = _own(node) if is_own else profile_field(replica, author, _FIELD)
+        if not isinstance(paused, dict) or not paused:
+            continue
+        if is_own or not (is_unresponsive(context, author) or has_left(replica.store, author)):
+            machine = context.labels()(author) or author.hex()[:8]
+            for pid, reason in list(paused.items())[:WORKERS_MAX]:
+                yield {
+                    "node_id": author.hex(),
+                    "machine": machine,
+                    "pid": pid,
+                    "reason": str(reason),
+                }

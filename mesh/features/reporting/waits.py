@@ -1,0 +1,198 @@
+"""Why a task does not advance, and the next step. Every view of a wait comes from `Waits.of`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Final, NamedTuple, TypedDict
+
+from capability.ids import WorknodeId
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import (
+    current_delivery,
+    describe_obstacle,
+    last_failure,
+)
+from mesh.features.agents.questions import questions_of
+from mesh.features.landing.records import target_of
+from mesh.features.landing.waits import LASTING_MS, wait_of
+from mesh.features.policy.budgets import warning_of
+from mesh.features.policy.gates import missing_verdicts
+from mesh.features.policy.objections import objections_to
+from mesh.features.policy.spending import Spending, all_spending
+from mesh.features.reporting.paused_workers import paused_workers
+from mesh.features.tasks.eligibility import over_budget
+from mesh.operations.context import Context
+from mesh.worknode.delivery import ATTESTED
+from mesh.worknode.names import short_id
+from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import id_text, iso
+
+#: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
+STALLED_MS: Final = 3 * 3_600_000
+#: For the waits that each task has of its own: the heading of their list, and the next step.
+KINDS: Final = {
+    "question": ("waiting for an answer", "mesh answer {task} TEXT"),
+    "review": ("waiting for a review", "mesh diff {task}, then mesh review {task} --approve"),
+    "held": ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
+    "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
+    "failed": ("failed", "see mesh show {task}; to try again: mesh redrive {task}"),
+    "blocked": ("blocked", "mesh reopen {task}"),
+    "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
+    "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
+    "paused": ("paused", "resume what is paused: mesh why {task}"),
+}
+
+
+class Wait(TypedDict):
+    """
+    Why a task waits. `hint` is the next step, and is empty if the wait ends by itself.
+
+    `since` and `by`, who met the obstacle, are None if unknown.
+    """
+
+    code: str
+    message: str
+    hint: str
+    needs_person: bool
+    since: str | None
+    by: str | None
+
+
+class Found(NamedTuple):
+    """A wait, and what it is about. Waits with the same code and subject have the same cause."""
+
+    wait: Wait
+    subject: str = ""
+
+
+def new_wait(
+    code: str, message: str, hint: str, *, needs_person: bool = True, since: str | None = None
+) -> Wait:
+    return Wait(
+        code=code, message=message, hint=hint, needs_person=needs_person, since=since, by=None
+    )
+
+
+def target_subject(repository: str | None, branch: str) -> str:
+    return f"{branch} {repository or ''}"
+
+
+class Waits:
+    """Explains the waits of any number of tasks. It is meant for one call."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._replica = context, context.node.replica
+        self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
+
+    def of(self, task: WorknodeId) -> Found | None:
+        """Return why a task waits; None if it is running, finished, or ready with nothing amiss."""
+        node, now_ms = self._context.node, self._context.node.now().wall_ms
+        stage = node.tasks.stage(task, now_ms)
+        if stage in {Stage.REVIEW, Stage.LANDING}:
+            return self._delivered(task, stage)
+        if stage is Stage.READY:
+            over = over_budget(self._context, task) if self.budgets else None
+            spent = self.budgets.get(over.on[0]) if over else None
+            return spent or next(iter(self.workers), None)
+        if stage is Stage.NEEDS_ANSWER:
+            asked = [one for one in questions_of(self._context, task) if not one["answer"]]
+            text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
+            return self._own("question", task, text, since=since)
+        is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
+        obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None
+        return None if obstacle is None else self._obstructed(task, stage, obstacle)
+
+    @cached_property
+    def budgets(self) -> dict[WorknodeId, Found]:
+        """The exhausted budgets, by the subtree that they are set on."""
+        spent = (one for one in all_spending(self._context.node) if one.is_exhausted)
+        return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
+
+    @cached_property
+    def workers(self) -> list[Found]:
+        """The paused workers. Their errors may quote any task, so a subtree's token sees none."""
+        return list(self._workers()) if self._context.can_see(self._replica.store.root) else []
+
+    def _workers(self) -> Iterator[Found]:
+        for worker in paused_workers(self._context):
+            name = f"the worker with process id {worker['pid']} on {worker['machine']}"
+            hint = "fix its command, login or quota; it resumes by itself"
+            wait = new_wait("worker_paused", f"{name} has paused: {worker['reason']}", hint)
+            yield Found({**wait, "by": worker["machine"]}, f"{worker['node_id']} {worker['pid']}")
+
+    def _budget(self, spending: Spending) -> Wait:
+        if not self._context.can_see(spending.subtree):
+            return new_wait("budget", "a budget above it is used up", "ask for it to be raised")
+        hint = f"raise it: mesh budget set {short_id(self._replica, spending.subtree)}"
+        if spending.budget.period_s:
+            hint = f"wait for earlier runs to leave its period, or {hint}"
+        return new_wait("budget", warning_of(self._replica, spending) or "", hint)
+
+    def _obstructed(self, task: WorknodeId, stage: Stage | None, obstacle: Obstacle) -> Found:
+        why = f"it {describe_obstacle(self._replica, obstacle)}"
+        if stage is Stage.FAILED:
+            failure = last_failure(self._replica, task)
+            is_expired = obstacle.reason is WaitReason.EXPIRED
+            return self._own("failed", task, why if is_expired or not failure else failure)
+        if stage is Stage.PAUSED:
+            return self._own("paused", task, why, needs_person=False)
+        if obstacle.reason is WaitReason.CYCLE:
+            return self._own("cycle", task, why)
+        if obstacle.reason is WaitReason.STATUS:
+            return self._own("blocked", task, why)
+        return Found(new_wait(obstacle.reason.name.lower(), why, "", needs_person=False))
+
+    def _delivered(self, task: WorknodeId, stage: Stage) -> Found | None:
+        context, replica = self._context, self._replica
+        if stage is Stage.LANDING and (stop := context.node.tasks.suspension(task)):
+            why = f"it {describe_obstacle(replica, stop)}"
+            return self._own("suspended", task, why, needs_person=False)
+        wait, target = wait_of(context, task), target_of(replica, task)
+        if objections := "; ".join(found.reason for found in objections_to(context, task)):
+            why = f"it returns to review before it lands: {objections}"
+            if wait is None or not wait["needs_person"]:
+                return Found(new_wait("objection", why, "", needs_person=False))
+        if wait is not None and wait["code"] == "checking" and wait["since"] < self._stalled_before:
+            message = f"{wait['by']} has been landing it for hours"
+            hint = "look at that lander's output; if it hangs, restart it"
+            wait = {
+                **wait,
+                "code": "stalled",
+                "message": message,
+                "hint": hint,
+                "needs_person": True,
+            }
+        if wait is not None and target is not None:
+            return Found({**wait}, target_subject(target["repository"], target["branch"]))
+        return self._in_review(task) if stage is Stage.REVIEW else None
+
+    def _in_review(self, task: WorknodeId) -> Found:
+        context, node = self._context, self._context.node
+        delivery = current_delivery(self._replica, task)
+        if delivery is None or self._replica.store.task_state(task).is_ended:
+            return self._own("review", task, "it was completed without passing its gates")
+        since_ms = milliseconds(delivery.hlc)
+        if ATTESTED in missing_verdicts(context, task, delivery):
+            checks = self._replica.store.tree.family(task)
+            is_idle = not any(map(node.tasks.current_claim, checks))
+            is_stalled = is_idle and node.now().wall_ms - since_ms > LASTING_MS
+            why = f"{'no' if is_idle else 'a'} validator is running its gates"
+            return self._own("validation", task, why, needs_person=is_stalled, since=iso(since_ms))
+        if delivery.hold is not None and delivery.hold.missing:
+            return self._own("held", task, delivery.hold.reason, since=iso(since_ms))
+        why = f"delivered by {delivery.document.get('by')}, and not yet approved"
+        return self._own("review", task, why, since=iso(since_ms))
+
+    def _own(
+        self,
+        code: str,
+        task: WorknodeId,
+        message: str,
+        *,
+        needs_person: bool = True,
+        since: str | None = None,
+    ) -> Found:
+        hint = KINDS[code][1].format(task=short_id(self._replica, task))
+        return Found(new_wait(code, message, hint, needs_person=needs_person, since=since))
