@@ -21,6 +21,8 @@ valid can become invalid later:
 An entry's *rank* is the length of its grant chain. Cuts and pins affect only entries of a higher
 rank, so validation has no circular dependencies.
 
+`Keyring` issues, attenuates, verifies and revokes grants in programs that run no node.
+
 The package does no I/O and reads no clock. docs/internals/formats/log.md specifies the format and
 the rules.
 """
@@ -46,8 +48,16 @@ from capability.entry import (
     make_entry,
     verify_entry,
 )
-from capability.errors import CapabilityError, FormError, SignatureRefused, TicketError
+from capability.errors import (
+    CapabilityError,
+    FormError,
+    GrantRefused,
+    SignatureRefused,
+    TicketError,
+)
+from capability.genesis import genesis_entry
 from capability.ids import root_worknode, session_id, worknode_id
+from capability.keyring import Keyring
 from capability.keys import SeedSigner, Signer, self_test, verify
 from capability.ops import Op
 from capability.ticket import (
@@ -67,7 +77,9 @@ __all__ = [
     "FormError",
     "Genesis",
     "Grant",
+    "GrantRefused",
     "Header",
+    "Keyring",
     "Op",
     "Pin",
     "PinRow",
@@ -91,6 +103,7 @@ __all__ = [
     "decode_signed_header",
     "decode_ticket",
     "encode_data",
+    "genesis_entry",
     "join_proof",
     "make_entry",
     "parse_op",

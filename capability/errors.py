@@ -15,3 +15,7 @@ class SignatureRefused(CapabilityError):
 
 class TicketError(CapabilityError):
     """An invitation ticket is mistyped, truncated, of another version, or has invalid grants."""
+
+
+class GrantRefused(CapabilityError):
+    """A grant does not allow what was asked of it."""

@@ -25,7 +25,7 @@ been removed. Above, the second add survives because the removal had not seen it
   must receive each operation exactly once.
 - `tree`: a tree with concurrent moves, which converges by ordered replay instead of a join.
 - `hlc`: the hybrid logical clock that orders writes.
-- `codec`: the canonical encoding, in which equal values have equal bytes.
+- `codec`, `states`: the canonical encodings of values and of lattices. Equal ones have equal bytes.
 """
 
 from crdt import codec, hlc, lattice
@@ -40,6 +40,7 @@ from crdt.logs import AppendLog
 from crdt.maps import GMap, ORMap
 from crdt.registers import LWWRegister, MVRegister
 from crdt.sets import AWSet, GSet
+from crdt.states import decode_state, encode_state
 from crdt.tree import MovableTree, Move, MoveKey
 
 __all__ = [
@@ -71,8 +72,10 @@ __all__ = [
     "Value",
     "codec",
     "decode",
+    "decode_state",
     "delta",
     "encode",
+    "encode_state",
     "hlc",
     "join_all",
     "lattice",

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from capability import permissions
 from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
 from capability.entry import Entry
+from capability.genesis import genesis_entry
 from capability.ids import CLASS_SHARED, NodeKey, WorknodeId, worknode_id
 from capability.keys import SeedSigner, Signer
 from capability.limits import NEVER_MS
@@ -20,7 +21,6 @@ from mesh.replica.write.genesis import (
     META_MESH_NAME,
     META_NAME,
     founder_records,
-    genesis_entry,
     member_grant,
     member_records,
 )

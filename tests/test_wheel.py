@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pkgutil
+import re
 import subprocess
 import sys
 import zipfile
@@ -120,6 +121,14 @@ def test_short_package_names_resolve_to_ours_when_unused(installed: Environment)
     code = "import crdt, capability, mesh; print(crdt.encode(1), mesh.open_node.__name__)"
     assert "open_node" in installed.run("-c", code)
     assert "virtual time" in installed.run("-m", "simulations", "--help")
+
+
+def test_the_library_examples_print_what_they_say(installed: Environment) -> None:
+    page = (ROOT / "docs/guides/libraries.md").read_text()
+    examples = re.findall(r"^```python\n(.*?)^```", page, re.MULTILINE | re.DOTALL)
+    assert len(examples) == 2
+    for example in examples:
+        assert installed.run("-c", example).splitlines() == re.findall(r"print.*  # (.*)", example)
 
 
 def test_short_package_names_resolve_on_each_python_version() -> None:

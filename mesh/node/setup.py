@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from capability.errors import CapabilityError
+from capability.genesis import genesis_entry
 from capability.ids import NONCE_BYTES, NodeKey
 from capability.keys import SeedSigner
 from capability.limits import ENTRY_BYTES_MAX, LABEL_BYTES_MAX, TICKET_BYTES_MAX
@@ -32,7 +33,6 @@ from mesh.replica.write.genesis import (
     META_MESH_NAME,
     META_NAME,
     founder_records,
-    genesis_entry,
     member_grant,
     member_records,
 )

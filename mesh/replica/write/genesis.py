@@ -12,19 +12,15 @@ from typing import Final
 from capability.authority import Authority, derive, root_authority
 from capability.bodies import (
     CAVEAT_CHILD_PERMS,
-    LIMIT_AUTHORITY_SEQ,
     LIMIT_CHAIN_DEPTH,
-    LIMIT_VOID_SUFFIX,
     MEMBER,
-    Genesis,
     Grant,
     Scope,
     decode_grant,
 )
-from capability.entry import KIND_GENESIS, KIND_GRANT, LANE_AUTHORITY, Entry, make_entry
-from capability.ids import ZERO_ID, NodeKey
-from capability.keys import Signer
-from capability.limits import AUTHORITY_SEQ_MAX, CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
+from capability.entry import KIND_GRANT, LANE_AUTHORITY, Entry, make_entry
+from capability.ids import NodeKey
+from capability.limits import CHAIN_DEPTH_MAX
 from capability.ticket import Ticket, TicketFacts
 from crdt.codec import encode
 from crdt.hlc import pack
@@ -39,45 +35,6 @@ META_MESH_NAME: Final = "mesh_name"
 META_JOIN_SEED: Final = "join_seed"
 #: The encoded ticket chain and the member grant derived from it, as sent in the hello.
 META_JOIN_CHAIN: Final = "join_chain"
-RULES_VERSION: Final = 1
-
-
-def genesis_entry(
-    signer: Signer, name: str, *, nonce: bytes, wall_ms: int, recovery: bytes = ZERO_ID
-) -> Entry:
-    """
-    Return the first log entry of a new mesh, which makes *signer* the root of all grants.
-
-    *nonce* is 16 random bytes. *recovery* identifies the recovery key that can replace that root
-    (see `capability.recovery.recovery_of`).
-    """
-    body = Genesis(
-        name=name,
-        nonce=nonce,
-        roots=(signer.public,),
-        m=1,
-        next_roots=ZERO_ID,
-        recovery=recovery,
-        rules=RULES_VERSION,
-        features=0,
-        # Write the defaults explicitly: validity must depend on nothing outside the log.
-        limits=(
-            (LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX),
-            (LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX),
-            (LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX),
-        ),
-    ).encode()
-    return make_entry(
-        signer,
-        mesh_id=ZERO_ID,
-        lane=LANE_AUTHORITY,
-        seq=1,
-        prev=ZERO_ID,
-        hlc=pack(wall_ms, 0),
-        kind=KIND_GENESIS,
-        leaf=b"",
-        body=body,
-    )
 
 
 def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:

@@ -19,6 +19,7 @@ from capability.bodies import (
     decode_grant,
 )
 from capability.entry import Entry, verify_entry
+from capability.genesis import genesis_entry
 from capability.ids import ZERO_ID, root_worknode, worknode_id
 from capability.keys import SeedSigner
 from capability.limits import AUTHORITY_SEQ_MAX, CHAIN_DEPTH_MAX, VOID_SUFFIX_MAX
@@ -27,7 +28,7 @@ from crdt.codec import decode
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import Denied
 from mesh.core.records import PutEntry, PutMeta
-from mesh.replica.write.genesis import founder_records, genesis_entry, member_grant, member_records
+from mesh.replica.write.genesis import founder_records, member_grant, member_records
 from tests.mesh.replica.raw_writer import raw_writer, root_writer
 from tests.mesh.replica.world import TODAY_MS, admit, new_mesh, node_of, seed
 
