@@ -44,16 +44,25 @@ class Opening:
             (directory / _FILE).write_text(json.dumps(asdict(self)))
 
     def borrowed(self, worktree: Worktree, commit: str) -> list[str]:
-        """Return a few of the user's unpublished commits that the command merged into *commit*."""
+        """Return a few of the user's unpublished commits that the command put into *commit*."""
         repository = worktree.repository
 
-        def unpublished(*tips: str) -> list[str]:
-            listing = ("rev-list", "--stdin", "--not", "--remotes", self.commit, "--")
-            return repository.git(*listing, stdin="".join(f"{tip}\n" for tip in tips)).split()
+        def unpublished(*tips: str) -> dict[str, str]:
+            """Return the authorship of each commit, which a rebase or a cherry-pick keeps."""
+            listing = ("--stdin", "--format=%at %ae %s", "--not", "--remotes", self.commit, "--")
+            wanted = "".join(f"{tip}\n" for tip in tips)
+            lines = repository.git("rev-list", *listing, stdin=wanted).split("\n")
+            return {
+                head[len("commit ") :]: line
+                for head, line in zip(lines[::2], lines[1::2], strict=False)
+            }
 
         if commit == self.commit or not (new := unpublished(commit)):
             return []
         tips = repository.references("refs/heads/")
-        users = set(unpublished(*(tips[name] for name in self.branches if name in tips)))
-        users -= worktree.commits_made() if users else set()
-        return [found for found in new if found in users][:_COMMITS_MAX]
+        users = unpublished(*(tips[name] for name in self.branches if name in tips))
+        made = worktree.commits_made() if users else set()
+        authored = set(new.values())
+        return [
+            found for found, author in users.items() if author in authored and found not in made
+        ][:_COMMITS_MAX]

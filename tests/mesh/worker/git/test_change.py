@@ -186,18 +186,21 @@ def test_commits_that_the_agent_pushed_stay_its_change(worker: Workers) -> None:
     assert member.do(member.client.new("Eager"), script).done_arguments["files"] == ["made"]
 
 
-@pytest.mark.parametrize("way", ["field", "merge", "killed", "attempt", "prerequisite"])
+@pytest.mark.parametrize("way", ["field", "merge", "copy", "killed", "attempt", "prerequisite"])
 def test_the_users_unpublished_commits_stay_local(worker: Workers, origin: Path, way: str) -> None:
     member = worker(branch="main")
     sh(member.clone, "git checkout -qb private; touch draft; git add .; git commit -qm draft")
     private = sh(member.clone, "git rev-parse HEAD")
     before = [member.client.new("Before")] if way == "prerequisite" else []
     task = member.client.new("Task", after=before, set=[["branch", "private"]] * (way == "field"))
-    if way in {"merge", "killed"}:
+    if way in {"merge", "copy", "killed"}:
         checkout = member.begin(task)
-        sh(checkout.folder, "git merge -q private")
+        sh(
+            checkout.folder,
+            "git cherry-pick -x private" if way == "copy" else "git merge -q private",
+        )
         checkout.checkpoint()
-        if way == "merge":
+        if way != "killed":
             assert private[:12] in member.end(checkout).text
         checkout.resources.close()
     elif way == "attempt":
