@@ -16,6 +16,13 @@ def git_options(command: Callable[..., Any]) -> Any:
     """Add the options for worktrees and landing to *command*."""
     for option in (
         click.option(
+            "--protect",
+            cls=RepositoryOption,
+            multiple=True,
+            metavar="PATTERN",
+            help="Land a change to these files only after a person approves it. Repeatable.",
+        ),
+        click.option(
             "--repair/--no-repair",
             cls=RepositoryOption,
             default=True,

@@ -76,8 +76,9 @@ def worker_name(session: str) -> str:
     return program.partition(".")[2] if program.startswith(f"{DETECTED_PREFIX}worker-") else ""
 
 
-def is_worker_name(name: str) -> bool:
-    return len(name.encode(errors="replace")) <= WORKER_NAME_BYTES_MAX and _sanitize(name) == name
+def as_worker_name(name: str) -> str:
+    """Shorten and clean a chosen name, so that it can be part of a job's session."""
+    return name and _sanitize(name).encode()[:WORKER_NAME_BYTES_MAX].decode(errors="ignore")
 
 
 def label(session: str) -> str:

@@ -151,6 +151,7 @@ class ChangeBeginArgs(TypedDict):
     repository: str | None
     target: str | None
     via: str | None
+    protect: tuple[str, ...]
     checked: bool
 
 

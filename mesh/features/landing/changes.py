@@ -97,6 +97,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             "repository": repository,
             # A retry on a worker without a check must not escape the one that failed.
             "checked": args["checked"] or (earlier is not None and earlier["checked"]),
+            "protect": sorted({*args["protect"], *(earlier["protect"] if earlier else ())}),
             "round": reopened_hlc(task_state),
         }
         writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json(target)))

@@ -75,6 +75,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     commit: str | None
     by: str
     needs_check: bool
+    protect: list[str]
     is_held: bool
     lander: str | None
     is_repair: bool
@@ -116,6 +117,7 @@ def _queued(
         "commit": commit_in(delivery.document.get("commit")),
         "by": str(delivery.document.get("by")),
         "needs_check": target["checked"],
+        "protect": target["protect"],
         "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
         "lander": None if claim is None else holder_name(context, claim),
         **delivered_change(context, task_id, delivery),

@@ -31,6 +31,8 @@ class Target(TypedDict):
     via: str | None
     repository: str | None
     checked: bool
+    #: The patterns of the files whose changes must wait for a person.
+    protect: list[str]
     round: int
 
 
@@ -95,12 +97,13 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
     stored = mapping_at(replica, task_id, LAND)
     if (branch := text_in(stored.get("branch"))) is None:
         return None
-    number = stored.get("round")
+    number, protect = stored.get("round"), stored.get("protect")
     return {
         "branch": branch,
         "via": text_in(stored.get("via")),
         "repository": commit_in(stored.get("repository")),
         "checked": stored.get("checked") is True,
+        "protect": list(map(str, protect)) if isinstance(protect, list) else [],
         "round": abs(number) if type(number) is int else 0,
     }
 

@@ -133,6 +133,9 @@ _STEPS: Final = (
         _text("target", "The branch that the task's work must be merged into."),
         _VIA,
         Argument(
+            "protect", "texts", default=(), bytes_max=1_024, help="The worker's --protect patterns."
+        ),
+        Argument(
             "checked",
             "flag",
             default=False,

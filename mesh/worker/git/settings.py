@@ -8,12 +8,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import frozen
+from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.landing_job import LandingJob
 from mesh.worker.git.merge import Merger, check_folder
+from mesh.worker.git.protection import parse_protected
 from mesh.worker.git.remote import DEFAULT_REMOTE
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.target import TargetBranch
@@ -45,6 +46,7 @@ class GitSettings:
     squash: bool = False
     stack: bool = False
     repair: bool = True
+    protect: tuple[str, ...] = field(default=(), converter=parse_protected)
 
     def __attrs_post_init__(self) -> None:
         if self.branch is None and (self.check is not None or self.via is not None):
@@ -115,7 +117,7 @@ class GitSettings:
 
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
-        target = TargetBranch(remote, selection, self.squash, self.repair)
+        target = TargetBranch(remote, selection, self.squash, self.repair, protect=self.protect)
         return Lander(target, shell, open_merger, check, self.check_jobs)
 
     def workspace(
@@ -136,4 +138,5 @@ class GitSettings:
         lander = self.lander(repository, shell, under=under)
         workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
         workspace.stacks = self.stack
+        workspace.protect = self.protect
         return workspace, LandingJob(lander)

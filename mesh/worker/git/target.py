@@ -38,6 +38,7 @@ class TargetBranch:
     Attributes:
         selection: The arguments of `landing_queue`.
         repairs: Whether a failing target gets a repair task.
+        protect: The patterns of the files whose changes wait for a person.
         lock: Guards *schedule*.
     """
 
@@ -45,6 +46,7 @@ class TargetBranch:
     selection: Mapping[str, Any]
     squash: bool = False
     repairs: bool = True
+    protect: tuple[str, ...] = field(default=(), kw_only=True)
     schedule: Schedule = field(factory=Schedule)
     lock: threading.Lock = field(factory=threading.Lock)
 

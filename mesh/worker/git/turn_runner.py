@@ -12,7 +12,7 @@ from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
 from mesh.worker.git import evidence, trailers, vetting
 from mesh.worker.git.check_files import check_files
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.protection import hold_for_review
+from mesh.worker.git.protection import hold_for_review, require_unprotected
 from mesh.worker.git.remote import ChangeRefused, Remote
 from mesh.worker.git.target import TargetJudge, command_of, quoted
 from mesh.worker.git.task_branch import name_files
@@ -252,6 +252,7 @@ class TurnRunner:
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
         self._attach_run()
+        require_unprotected(self._client, delivery, self._vetted.files, self.judge.target.protect)
         worktree = merger.open_for_push(self._merge)
         outcome = "passed" if merger.check else "unchecked"
         names = [valid_unicode(name) for name in flagged[:_FILES_MAX]] if merger.check else []

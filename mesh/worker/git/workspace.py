@@ -37,6 +37,7 @@ class GitWorkspace:
         setup: A shell command that prepares each new worktree.
         remote: Exchanges commits, with `--land`. Without it, no commit leaves the machine.
         is_checked: Whether deliveries must pass a check before they land.
+        protect: The patterns of the files whose changes any lander must hold for a person.
         stacks: Whether tasks may start on prerequisites that wait to land.
     """
 
@@ -46,6 +47,7 @@ class GitWorkspace:
     setup: str | None = None
     remote: Remote | None = None
     is_checked: bool = False
+    protect: tuple[str, ...] = ()
     stacks: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
@@ -84,6 +86,7 @@ class GitWorkspace:
         arguments: dict[str, Any] = {"node": task["id"], "repository": self.identity}
         if (remote := self.remote) is not None:
             arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
+            arguments["protect"] = list(self.protect) or None
         starting_point = client.call("change_begin", arguments)
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)
