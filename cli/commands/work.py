@@ -28,7 +28,6 @@ from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
 from mesh.storage.worker_registry import registrations
-from mesh.worker.agents.driver import PROFILES
 from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
@@ -59,7 +58,8 @@ _REPEAT_S: Final = 1.0
 @click.option(
     "--checks",
     is_flag=True,
-    help="Take only tasks that check other agents' work. Implied by `-- mesh gate check`.",
+    help="Take only tasks that check other agents' work. Implied by `-- mesh gate check`. "
+    "With --agent, that agent reviews the work.",
 )
 @click.option(
     "--role",
@@ -113,11 +113,6 @@ def work(
     """
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
-    if checks and agents.agent:
-        raise UsageError(
-            "--checks cannot be combined with --agent",
-            hint="to run the required checks, use: mesh work -- mesh gate check",
-        )
     options, under = GitSettings(**more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
@@ -127,14 +122,14 @@ def work(
     sandbox.start(connection, agents.agent)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
-    if agents.agent not in PROFILES:
-        words = options.with_absolute_script(words)
     if agents.agent:
         driver: Driver = agents.driver(app, words, model)
     else:
+        words = options.with_absolute_script(words)
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
     workspace, landing = options.workspace(Path.cwd(), shell, under)
+    workspace = agents.workspace(workspace, connection.stopping, checks=checks)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:
         task_filter["repairs"] = True
@@ -188,12 +183,14 @@ def _accepted(
     """
     Validate a worker's task filter with the node before any work starts, and return it.
 
-    The `repository` key is cleared for an older node, which rejects it; if *needs_git*, such a node
+    Keys that an older node rejects are cleared. If *needs_git*, a node that rejects `repository`
     raises Precondition instead.
     """
     try:
         connection.call("backlog", task_filter)
     except MeshError as error:
+        if error.code == UsageError.code and task_filter.get("runs_agent"):
+            return _accepted(connection, {**task_filter, "runs_agent": None}, needs_git=needs_git)
         if error.code != UsageError.code or not task_filter.get("repository"):
             raise explain_stale_link(error) from None
         task_filter = {**task_filter, "repository": None}

@@ -13,6 +13,7 @@ _REQUIREMENTS: Final = {
     "complexity": "complexity at most {}",
     "lines": "functions of at most {} lines",
     "documented": "public functions are documented",
+    "review": "an agent reviews it: {}",
     "human": "a person approves",
     "where": "for tasks with {}",
 }

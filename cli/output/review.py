@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from cli.output.breakdowns import subtask_lines
 from cli.output.render import done, one_line, or_dash, short, table
 
 _COMMIT_CHARACTERS: Final = 10
@@ -16,6 +17,10 @@ _OUTCOMES: Final = {
 
 
 def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
+    if isinstance(data, dict) and "breakdown_approved" in data:
+        if data["breakdown_approved"]:
+            return done("approved the breakdown of", data) + "\n  its subtasks can start"
+        return done("rejected the breakdown of", data) + "\n  an agent will propose another"
     if isinstance(data, dict):
         action, note = _OUTCOMES.get(data["stage"], ("rejected", "it returns to the queue"))
         return done(action, data) + (f"\n  {note}" if note else "")
@@ -38,6 +43,9 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
     lines += [f"result: mesh show {item['document'][:12]}"] if item["document"] else []
     lines += [f"held:   {one_line(item['held'])}"] if item.get("held") else []
     lines += [f"files:  {one_line(', '.join(item['files']))}"] if item["files"] else []
+    lines += (
+        ["proposed subtasks:", *subtask_lines(item["subtasks"])] if item.get("subtasks") else []
+    )
     return "\n".join([*lines, f"decide: mesh review {short(item)} --approve, or --reject TEXT"])
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
+import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -18,10 +20,14 @@ from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
+from mesh.worker.agents.planning import PlanningWorkspace, planning_prompt
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
+from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import is_confined
+from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.programs import find_program
+from mesh.worker.protocols import Workspace
 from mesh.worknode.text import parse_duration
 
 #: Agents print nothing while a command runs, and Claude Code lets one take ten minutes.
@@ -144,12 +150,34 @@ class AgentOptions:
         program, *home = shlex.split(mesh_command(app))
         # A confined agent has another home, which MESH_HOME names.
         server = (program, *(() if is_confined() else home), "mcp")
+        if self.agent not in PROFILES:
+            arguments = _with_absolute_script(arguments)
         launch = Launch(self.model or role_model, server, arguments=tuple(arguments))
         template = load_template(self.prompt, Path.cwd())
-        task_filter = {"respect_assignees": True}
+        task_filter = {"respect_assignees": True, "runs_agent": True}
         return AgentDriver(
             AGENTS[self.agent], launch, template, self.stall_s, self.require_verdict, task_filter
         )
+
+    def workspace(self, tasks: Workspace, stopping: threading.Event, *, checks: bool) -> Workspace:
+        """Return where the worker's commands run. *tasks* is the place for ordinary tasks."""
+        if self.agent is None:
+            return tasks
+        if checks:
+            return ReviewWorkspace(Path.cwd(), {**tasks.task_filter, "checks": True}, stopping)
+        remote = tasks.remote if isinstance(tasks, GitWorkspace) else None
+        return PlanningWorkspace(tasks, Path.cwd(), remote)
+
+
+def _with_absolute_script(command: Sequence[str]) -> list[str]:
+    """Name the agent's script by its full path, so that no checkout of a commit replaces it."""
+    # Unlike `Path.is_file`, this accepts a word that is too long for a path.
+    return [
+        str(Path(word).absolute())
+        if index < 2 and (index or "/" in word) and os.path.isfile(word)  # noqa: PTH113
+        else word
+        for index, word in enumerate(command)
+    ]
 
 
 def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) -> None:
@@ -163,7 +191,11 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
     wanted |= driver.task_filter
     with suppress(HomeMissing):
         for task in app.call("ready", {**wanted, "limit": 1}):
-            prompt = render(driver.template, task, app.call("brief", {"node": task["id"]}))
+            brief = app.call("brief", {"node": task["id"]})
+            is_goal = brief.get("planning") is not None
+            prompt = (
+                planning_prompt(task, brief) if is_goal else render(driver.template, task, brief)
+            )
     if shutil.which(argv[0]) is None:
         app.note(f"{argv[0]} is not installed, or not on PATH")
     lines = [

@@ -9,6 +9,7 @@ from typing import Any
 import trio
 
 from mesh.features.index.service import index_of
+from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.node.node import open_node
 from mesh.operations.context import Context
@@ -46,6 +47,8 @@ def perform(
             if operation.acts:
                 await release_dead_claims(node)
             result = await perform_operation(context, operation, arguments)
+            if operation.acts:
+                await settle_goals(node)
             if on_warning is not None:
                 for warning in context.warnings:
                     on_warning(warning)

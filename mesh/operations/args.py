@@ -75,6 +75,7 @@ class BacklogArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    runs_agent: bool
     stack: str | None
     repository: str | None
 
@@ -114,6 +115,16 @@ class BoardArgs(TypedDict):
     label: str | None
     assignee: str | None
     text: str | None
+
+
+class BreakdownApprovalArgs(TypedDict):
+    setting: Literal["on", "off"] | None
+    on: str | None
+
+
+class BreakdownCheckArgs(TypedDict):
+    node: str
+    subtasks: str
 
 
 class BriefArgs(TypedDict):
@@ -207,6 +218,7 @@ class CreateArgs(TypedDict):
     set: tuple[tuple[str, Any], ...]
     after: tuple[str, ...]
     key: str | None
+    breakdown: bool
     exclusive: bool
 
 
@@ -261,6 +273,7 @@ class DiffArgs(TypedDict):
 class DoneArgs(TypedDict):
     node: str
     result: str | None
+    subtasks: str | None
     claim_next: bool
     under: str | None
     skills: str | None
@@ -404,6 +417,7 @@ class GateAddArgs(TypedDict):
     complexity: int | None
     lines: int | None
     documented: bool
+    review: str | None
     human: bool
     where: str | None
     on: str | None
@@ -426,6 +440,7 @@ class GateRemoveArgs(TypedDict):
 class GateVerdictArgs(TypedDict):
     node: str
     findings: tuple[str, ...]
+    reviewed: tuple[str, ...]
     commit: str | None
 
 
@@ -817,6 +832,7 @@ class ReadyArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    runs_agent: bool
     stack: str | None
     repository: str | None
     limit: int
@@ -1238,6 +1254,7 @@ class WorkerClaimArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    runs_agent: bool
     stack: str | None
     repository: str | None
     limit: int

@@ -58,6 +58,8 @@ def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False)
 
     names = _REGISTERS[1:] if is_create else _REGISTERS
     registers = {name: args[name] for name in names if args.get(name) is not None}
+    if args.get("breakdown"):
+        registers["breakdown"] = "true"
     if registers.get("due", "").lower() in _NO_DATE:
         registers["due"] = ""
     return Changes(

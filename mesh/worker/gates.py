@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
@@ -20,7 +21,13 @@ Gates = Sequence[Mapping[str, Any]]
 
 
 def run_gates(
-    folder: Path, commit: str | None, gates: Gates, files: list[str], bases: Sequence[str] = ()
+    folder: Path,
+    commit: str | None,
+    gates: Gates,
+    files: list[str],
+    bases: Sequence[str] = (),
+    *,
+    stopping: threading.Event | None = None,
 ) -> list[str]:
     """
     Return the findings of *gates* on *files*; no files means every tracked one.
@@ -38,7 +45,7 @@ def run_gates(
     with suppress(LocalError):
         repository = Repository.open(folder)
     settings = GitSettings.of(repository)
-    with closing(settings.shell()) as shell:
+    with closing(settings.shell(stopping)) as shell:
         if commit is None:
             return _findings(repository.top if repository else folder, gates, files or None, shell)
         if not is_commit_id(commit):

@@ -86,6 +86,7 @@ class Report:
         records: Operations to perform first, whatever the outcome, such as recording token usage.
             They are saved to disk with the result and may be sent twice, so they must be
             idempotent. One that the node refuses is reported and dropped.
+        remark: What the worker prints after a task that is done. It is not masked.
     """
 
     outcome: Outcome
@@ -96,6 +97,7 @@ class Report:
     skip_s: float = 0.0
     done_arguments: Mapping[str, Any] = field(factory=dict)
     records: tuple[Call, ...] = ()
+    remark: str = ""
 
 
 class Abort(Exception):

@@ -287,7 +287,7 @@ class Worker:
         # `mesh show` and `mesh report` prefer the running time that was recorded, too.
         usages = (call.arguments for call in report.records if call.operation == "usage_record")
         seconds = next((usage["seconds"] for usage in usages), time.monotonic() - began_s)
-        reason = "" if report.outcome is Outcome.DONE else _last_line(report.text)[:80]
+        reason = _last_line(report.remark if report.outcome is Outcome.DONE else report.text)[:80]
         line = (
             f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
         )

@@ -22,6 +22,7 @@ from mesh.worknode.delivery import (
     verdict_on,
 )
 from mesh.worknode.gates import Gate, checked_task, gates_over
+from mesh.worknode.goals import is_done_by_subtasks
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import TaskState
@@ -50,6 +51,8 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
     if record is None:
         return None
     task_state = record.task_state(store.order)
+    if is_done_by_subtasks(record, has_result=task_state.result is not None):
+        return None
     delivery = delivery_of(record, task_state)
     document = delivery.document if delivery and delivery.is_current else None
     completion = (

@@ -135,6 +135,7 @@ class Backlog:
     now_ms: int = 0
     enforcement: GateEnforcement | None = None
     _parked: set[WorknodeId] = field(factory=set, repr=False)
+    _goals: set[WorknodeId] = field(factory=set, repr=False)
     #: A heap of the times at which a task's priority may rise.
     _rises: list[tuple[int, WorknodeId]] = field(factory=list, repr=False)
     _rows: dict[WorknodeId, Row] = field(factory=dict, repr=False)
@@ -372,6 +373,11 @@ class Backlog:
         if row.holder is not None or row.status in STARTED:
             return Stage.RUNNING
         return stage_by_obstacle(self.obstacle(node, now_ms))
+
+    def goals(self) -> list[WorknodeId]:
+        """Return the open goals."""
+        self.refresh()
+        return sorted(filter(self._is_in_tree, self._goals))
 
     def parked(self, *stages: Stage) -> list[WorknodeId]:
         """
@@ -657,6 +663,7 @@ class Backlog:
                 _unlink(self._held_below, old.parent, node)
         (self._parked.add if new and new.parked else self._parked.discard)(node)
         (self._budgeted.add if new and new.has_budget else self._budgeted.discard)(node)
+        (self._goals.add if new and new.is_goal and new.is_open else self._goals.discard)(node)
         if new is None:
             self._rows.pop(node, None)
             self._limited.discard(node)

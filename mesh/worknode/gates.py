@@ -35,13 +35,15 @@ class GateRules(TypedDict, total=False):
     complexity: int
     lines: int
     documented: bool
+    #: The instructions for an agent that reviews the change.
+    review: str
     human: bool
     where: str
     #: Replicas keep a later unapproved result in review. Gates written by 0.1.0 lack this key.
     enforced: bool
 
 
-_MEASURED: Final = ("run", "coverage", "complexity", "lines", "documented")
+_MEASURED: Final = ("run", "coverage", "complexity", "lines", "documented", "review")
 
 
 @frozen

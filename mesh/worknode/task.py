@@ -27,6 +27,7 @@ from mesh.worknode.cancellation import CANCELLED, standing_cancellation
 from mesh.worknode.delivery import QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.gates import gate_cells
+from mesh.worknode.goals import is_goal
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
@@ -129,6 +130,7 @@ class Row:
     parked: Stage | None
     is_duplicated: bool
     has_budget: bool
+    is_goal: bool
 
     @property
     def is_open(self) -> bool:
@@ -200,6 +202,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         is_plan=kind == "plan",
         parked=parked,
         has_budget=(*BUDGET, REGISTER) in cells,
+        is_goal=is_goal(record),
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
 

@@ -7,6 +7,7 @@ with an empty environment. Anywhere else they are skipped.
 
 from __future__ import annotations
 
+import json
 import os
 import platform
 import shlex
@@ -83,7 +84,9 @@ def program_folders() -> list[str]:
 
 
 @pytest.fixture
-def sandbox(tmp_path: Path) -> Iterator[Sandbox]:
+def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sandbox]:
+    # On a loaded machine, one start of an agent takes half a minute.
+    monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", 240)
     assert [name for _, name in socket.if_nameindex()] == ["lo"], "the network is not isolated"
     home, repository, machine = tmp_path / "user", tmp_path / "shop", Machine(tmp_path / "node")
     home.mkdir()
@@ -190,6 +193,38 @@ def test_a_run_that_does_not_finish_is_never_done(sandbox: Sandbox, agent: str, 
     run = sandbox.work(agent)
     assert (sandbox.repository / "hello.txt").exists(), run
     assert sandbox.show()["stage"] == "failed", run
+
+
+@pytest.mark.parametrize(
+    ("planner", "reviewer"),
+    [("claude", "codex"), ("codex", "gemini"), ("gemini", "opencode"), ("opencode", "claude")],
+)
+def test_one_program_plans_and_another_reviews(sandbox: Sandbox, planner: str, reviewer: str):
+    machine, model, repository = sandbox.machine, sandbox.model, sandbox.repository
+    machine.ok("update", sandbox.task, "--set", "breakdown=true")
+    machine.ok("gate", "add", "tone", "--review", "Mind the tone")
+    subtask = {"title": "Write it", "acceptance_criteria": "It is polite", "files": ["hello.txt"]}
+    model.script = [
+        programs.shell(planner, "touch litter; git log --format=subject-%s"),
+        Text(f"```json\n{json.dumps([{**subtask, 'after': ['nothing']}])}\n```"),
+        Text(f"Corrected.\n\n```json\n{json.dumps([subtask])}\n```"),
+    ]
+    run = sandbox.work(planner)
+    assert sandbox.show()["stage"] == "review", run
+    assert "subject-start" in model.requests[1] and "which is no subtask" in model.requests[2]
+    [task] = machine.ok("review", sandbox.task)[0]["subtasks"]
+    machine.ok("review", sandbox.task, "--approve")
+
+    writer = ("--agent", "custom", "--", "sh", "-c", "echo hello > hello.txt; echo DONE: Greeted.")
+    machine.run("work", "--until-empty", "--worktree", *writer, cwd=repository)
+    model.requests.clear()
+    model.script = [programs.shell(reviewer, "touch litter; rev hello.txt"), Text("APPROVE: Fine.")]
+    run = sandbox.work(reviewer, "--checks")
+    assert all(text in model.requests[0] for text in ("+hello", "It is polite", "Mind the tone"))
+    assert "olleh" in model.requests[1] and not (repository / "litter").exists()
+    shown = machine.ok("show", task["id"])
+    assert (shown["stage"], sandbox.show()["stage"]) == ("done", "done"), run
+    assert shown["usage"]["tokens"] == 2 * (INPUT_TOKENS + OUTPUT_TOKENS)
 
 
 def test_codex_takes_the_users_sandbox_option(sandbox: Sandbox):

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.features.agents.claim_views import result_summary
+from mesh.features.agents.claim_views import current_delivery, result_summary
+from mesh.features.coding_agents.task_memory import decisions_for, fixes_for
+from mesh.features.memory.handlers import RememberedView
+from mesh.features.policy.plans import plans_over
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.breakdown import Planning, planning_of
 from mesh.features.tasks.results import BODY
 from mesh.features.tree.task_history import TaskHistory, history_of
 from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.delivery import RESULT
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -25,6 +31,8 @@ from mesh.worknode.view import kind_of
 PARENTS_MAX: Final = 5
 PREREQUISITES_MAX: Final = 20
 TEXT_CHARACTERS_MAX: Final = 4_000
+_FAILURES_MAX: Final = 5
+_FAILURES: Final = ("failed", "rejected", "returned")
 
 
 class Parent(WorknodeRef):
@@ -43,16 +51,31 @@ class Prerequisite(WorknodeRef):
 
 
 class Brief(TaskHistory):
-    """A task's history, its ancestors (`parents`, nearest first) and its prerequisites."""
+    """
+    A task's history, its ancestors (`parents`, nearest first) and its prerequisites.
+
+    Attributes:
+        fixes: The recorded fixes for its failures, or for an error that it describes.
+        file_rules: What the plans above it allow, in sentences.
+        delivered: The result of its pending delivery.
+        planning: Set if it is a goal.
+    """
 
     parents: list[Parent]
     prerequisites: list[Prerequisite]
+    decisions: list[RememberedView]
+    fixes: list[RememberedView]
+    file_rules: list[str]
+    delivered: str | None
+    planning: Planning | None
 
 
 async def brief(context: Context, args: BriefArgs) -> Brief:
     """Return the history, the parents and the prerequisites of a task."""
     task_id = resolve(context.node.replica, args["node"])
     history = await history_of(context, task_id)
+    decisions = await decisions_for(context, task_id)
+    fixes = await fixes_for(context, _errors(context.node.replica, task_id, history))
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
     parents = (ancestor for ancestor in ancestors_of(store, task_id) if ancestor != store.root)
@@ -61,6 +84,11 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     views = context.views()
     return {
         **history,
+        "decisions": decisions,
+        "fixes": fixes,
+        "file_rules": list(_file_rules(context, task_id)),
+        "delivered": _delivered(replica, task_id),
+        "planning": planning_of(context, task_id),
         "parents": [
             {
                 **reference(replica, ancestor),
@@ -79,6 +107,36 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
             for other in islice(filter(context.can_see, dict.fromkeys(needs)), PREREQUISITES_MAX)
         ],
     }
+
+
+def _errors(replica: Replica, task_id: WorknodeId, history: TaskHistory) -> list[str]:
+    """Return the texts that may hold a known error, the latest first."""
+    attempts = (one for one in reversed(history["attempts"]) if one["outcome"] in _FAILURES)
+    reasons = [one["reason"] for one in islice(attempts, _FAILURES_MAX)]
+    # A rejection lists its findings, each of which may be another error.
+    findings = (history["failure"] or "").split("\n- ")[1 : _FAILURES_MAX + 1]
+    texts = (*findings, history["failure"], *reasons, _text(replica, task_id, "description"))
+    return [text for text in texts if text and text.strip()]
+
+
+def _file_rules(context: Context, task_id: WorknodeId) -> Iterator[str]:
+    for plan in plans_over(context.node.replica, task_id):
+        for scope in plan.phases:
+            if scope.name == plan.phase:
+                yield f"Change only files that match: {', '.join(scope.files)}"
+        for scope in plan.agents:
+            yield f"An agent named {scope.name} may change only: {', '.join(scope.files)}"
+        if plan.keep:
+            yield f"Do not delete or rename files that match: {', '.join(plan.keep)}"
+        if plan.files_max is not None:
+            yield f"Change at most {plan.files_max} files"
+
+
+def _delivered(replica: Replica, task_id: WorknodeId) -> str | None:
+    if current_delivery(replica, task_id) is None:
+        return None
+    document = node_of(read_fields(replica, task_id).register(NS_PLAIN, RESULT))
+    return _text(replica, task_id, RESULT) if document is None else _text(replica, document, BODY)
 
 
 def _result(replica: Replica, other: WorknodeId) -> str | None:

@@ -26,6 +26,7 @@ from mesh.operations.context import Context
 from mesh.worknode.approval import verdicts_required_by
 from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
+from mesh.worknode.goals import is_done_by_subtasks
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -83,6 +84,11 @@ def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
     if not any(gate.rules.get("where") for gate in gates):
         return gates
     return matching(context, gates, context.view(task_id))
+
+
+def review_gates(context: Context, task_id: WorknodeId) -> list[str]:
+    """Return the names of a task's gates that an agent must review."""
+    return [gate.name for gate in gates_of(context, task_id) if gate.rules.get("review")]
 
 
 def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) -> list[Gate]:
@@ -170,7 +176,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
 
 def _rules(args: GateAddArgs) -> GateRules:
     rules: GateRules = {"enforced": True}
-    for text_key in ("run", "report", "where"):
+    for text_key in ("run", "report", "review", "where"):
         if text := args[text_key]:
             rules[text_key] = text
     for limit_key in ("coverage", "complexity", "lines"):
@@ -223,6 +229,8 @@ def _is_unattested(context: Context, task_id: WorknodeId) -> bool:
     if row is not None and row.parked is not None:
         return True
     record, document = replica.store.worknodes[task_id], delivery and delivery.document
+    if is_done_by_subtasks(record, has_result=replica.store.task_state(task_id).result is not None):
+        return False
     required = required_verdicts(gates_of(context, task_id))
     return not all(document and verdict_on(record, name, document) for name in required)
 

@@ -407,7 +407,6 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
         )
     for scope in agents:
         scope["name"] = searchable(scope["name"])
-    plan_id = worknode_id(subtree, CLASS_SHARED, KEY)
     rules = {"phases": phases, "agents": agents, "files_max": args["files"], "auto": args["auto"]}
     if any(scope["name"] == END for scope in phases):
         raise UsageError(
@@ -416,19 +415,25 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
             hint="choose another name",
         )
     first = phases[0]["name"] if phases else "always"
-    writes: list[Write] = []
-    if not replica.store.exists(plan_id):
-        writes.append(Create(subtree, "plan", shared_key=KEY))
     title = args["title"] or f"Plan of {title_of(replica, subtree)}"
-    writes += [
+    await context.submit(plan_writes(context, subtree, title, {**rules, "keep": keep}, first))
+    return _plan_view(context, subtree)
+
+
+def plan_writes(
+    context: Context, subtree: WorknodeId, title: str, rules: Json, first_phase: str
+) -> list[Write]:
+    """Return the writes that create or replace the plan of *subtree*."""
+    plan_id = worknode_id(subtree, CLASS_SHARED, KEY)
+    exists = context.node.replica.store.exists(plan_id)
+    return [
+        *([] if exists else [Create(subtree, "plan", shared_key=KEY)]),
         SetRegister(plan_id, NS_PLAIN, "title", checked_title(title)),
         SetRegister(plan_id, NS_WORK, "status", "active"),
-        SetRegister(plan_id, NS_PLAN, "rules", from_json({**rules, "keep": keep})),
-        SetRegister(plan_id, NS_PLAN, "phase", first),
+        SetRegister(plan_id, NS_PLAN, "rules", from_json(rules)),
+        SetRegister(plan_id, NS_PLAN, "phase", first_phase),
         *guard_writes(context, plan_id),
     ]
-    await context.submit(writes)
-    return _plan_view(context, subtree)
 
 
 def _read_scope(text: str) -> ScopeView:

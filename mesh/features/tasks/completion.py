@@ -20,7 +20,7 @@ from mesh.features.memory.handlers import RememberedView, comment_on, known_fixe
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
 from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.tasks import early_result
+from mesh.features.tasks import breakdown, early_result
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
@@ -33,7 +33,13 @@ from mesh.features.tasks.claims import (
 )
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.results import store_result
-from mesh.features.tasks.review import accept_delivery, deliver, needs_delivery, override_write
+from mesh.features.tasks.review import (
+    accept_delivery,
+    deliver,
+    deliver_breakdown,
+    needs_delivery,
+    override_write,
+)
 from mesh.features.tasks.stacking import layers_of
 from mesh.operations.args import (
     DoneArgs,
@@ -78,13 +84,12 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     """Finish the caller's task, or submit it for review. An unclaimed task is claimed first."""
     task_id = resolve(context.node.replica, args["node"])
     follow_up: _FollowUp = {}
-    if context.token is not None and args["folder"]:
-        # Git would read any repository on this machine, and obey its configuration.
-        context.warn("`folder` is ignored for API tokens; pass `commit` and `files` instead")
-        args = {**args, "folder": None}
     if args["override"] is not None:
         await _override(context, task_id, args["override"], args["result"])
+    elif args["subtasks"] is not None:
+        await _propose(context, task_id, args["subtasks"], args["result"])
     else:
+        breakdown.require_breakdown(context, task_id)
         _reject_blocked(context, task_id)
         change = await _checked_change(context, task_id, args)
         if args["commit"] is not None:
@@ -110,6 +115,10 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
 
 async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs) -> Submitted:
     """Return the caller's change. Raises PlanViolation if it breaks a plan."""
+    if context.token is not None and args["folder"]:
+        # Git would read any repository on this machine, and obey its configuration.
+        context.warn("`folder` is ignored for API tokens; pass `commit` and `files` instead")
+        args = {**args, "folder": None}
     plans = list(plans_over(context.node.replica, task_id))
     if not plans and not needs_delivery(context, task_id):
         args = {**args, "folder": None}  # Nothing needs git's answer.
@@ -216,6 +225,16 @@ async def _deliver(
     _claim_to_deliver(context, task_id)
     result = await store_result(context, task_id, text)
     return await deliver(context, task_id, _claim_to_deliver(context, task_id), result, change)
+
+
+async def _propose(context: Context, goal: WorknodeId, subtasks: str, text: str | None) -> None:
+    _claim_to_deliver(context, goal)
+    ids, writes = await breakdown.proposal_writes(context, goal, subtasks)
+    result = await store_result(context, goal, text)
+    await deliver_breakdown(
+        context, goal, _claim_to_deliver(context, goal), result, ids, creations=writes
+    )
+    await breakdown.settle_goals(context.node)
 
 
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:

@@ -18,9 +18,10 @@ from crdt.classes import define, field, frozen
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
-from mesh.features.policy.gates import is_own_delivery
+from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
+from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
 from mesh.features.tasks.returns import turn_obstacle
 from mesh.operations.context import Context
@@ -44,6 +45,7 @@ class TaskFilter:
         respect_assignees: Whether to skip tasks assigned to others, unless their subtree has its
             own setting for this.
         repository: The first commit of the caller's git repository, if it is in one.
+        runs_agent: Whether the caller runs a coding agent, and so can plan and review.
         repairs: Whether an agent also takes the repair tasks that landers create.
         stack: A target on whose waiting deliveries the caller may stack a task.
         accept: A further condition on the task's id.
@@ -55,6 +57,7 @@ class TaskFilter:
     respect_assignees: bool = False
     repository: str | None = None
     repairs: bool = False
+    runs_agent: bool = False
     stack: str | None = None
     accept: Callable[[WorknodeId], bool] | None = None
 
@@ -69,6 +72,7 @@ class TaskFilter:
             respect_assignees=args.get("respect_assignees") is True,
             repository=repository if isinstance(repository, str) else None,
             repairs=args.get("repairs") is True,
+            runs_agent=args.get("runs_agent") is True,
             stack=stack if isinstance(stack := args.get("stack"), str) else None,
         )
 
@@ -85,9 +89,11 @@ def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     """
     Return why a task cannot start if a spending budget that covers it is used up; else None.
 
-    Validation subtasks are exempt, since the work that they verify has already been paid for.
+    Validation subtasks are exempt, since the work that they verify has already been paid for,
+    unless an agent reviews it.
     """
-    if checked_task(context.node.replica.store, task_id) is not None:
+    checked = checked_task(context.node.replica.store, task_id)
+    if checked is not None and not review_gates(context, checked):
         return None
     spent = tuple(
         spending.subtree for spending in spending_on(context.node, task_id) if spending.is_exhausted
@@ -169,6 +175,7 @@ class Eligibility:
             or self._repository(task_id)
             or self._assignment(task_id)
             or self._phase(task_id)
+            or goal_obstacle(self.context, task_id, runs_agent=self.task_filter.runs_agent)
             or self._repair(task_id)
             or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
@@ -204,6 +211,8 @@ class Eligibility:
             return Obstacle(WaitReason.ROLE, "is a validation task, for validators only")
         if is_own_delivery(context, checked):
             return Obstacle(WaitReason.OWN_DELIVERY, "validates work that you submitted yourself")
+        if not self.task_filter.runs_agent and review_gates(context, checked):
+            return Obstacle(WaitReason.ROLE, "is a review, for `mesh work --checks --agent`")
         return None
 
     def _repository(self, task_id: WorknodeId) -> Obstacle | None:

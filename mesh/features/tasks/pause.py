@@ -6,6 +6,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition
 from mesh.core.writes import SetRegister, Write
+from mesh.features.tasks.breakdown import require_approved
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode.kinds import KindRegistry
@@ -62,6 +63,7 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     """Offer the tasks of a paused subtree again, restoring its status and its claim limit."""
     replica = context.node.replica
     target = resolve(replica, args["node"])
+    require_approved(context, target)
     fields = read_fields(replica, target)
     record = to_json(fields.register(NS_PLAIN, PAUSE))
     writes: list[Write] = []

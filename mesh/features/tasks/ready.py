@@ -18,6 +18,7 @@ from mesh.features.agents.claim_views import (
     is_lease_expired,
 )
 from mesh.features.query.listing import each_view, short_line
+from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
@@ -118,7 +119,9 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
         row = backlog.row(task_id)
         is_held = row is not None and row.holder is not None
         column: Column
-        if task_id in free or (is_held and is_lease_expired(context, task_id)):
+        if task_id in free and is_settling(context, task_id):
+            column = "claimed"
+        elif task_id in free or (is_held and is_lease_expired(context, task_id)):
             column = "ready" if task_filter is None or eligibility.accepts(task_id) else "waiting"
         else:
             column = "claimed" if is_held else column_of(backlog.obstacle(task_id, now_ms))

@@ -44,8 +44,10 @@ from mesh.features.policy.gates import (
     is_own_delivery,
     missing_verdicts,
     required_verdicts,
+    review_gates,
 )
 from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks import breakdown
 from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
@@ -103,7 +105,7 @@ class ReviewItem(WorknodeRef):
     A task that awaits review, as `mesh review` lists it.
 
     `by` is who submitted the work; None if the task was completed without its required checks.
-    `held` is why a lander returned it to review, if one did.
+    `held` is why a lander returned it to review, if one did. `subtasks` is a goal's breakdown.
     """
 
     stage: Stage | None
@@ -115,6 +117,13 @@ class ReviewItem(WorknodeRef):
     result: str | None
     document: str | None
     held: str | None
+    subtasks: list[breakdown.ProposedSubtask]
+
+
+class DecidedGoal(WorkView):
+    """A goal whose breakdown has just been approved or rejected."""
+
+    breakdown_approved: bool
 
 
 # -- delivering -----------------------------------------------------------------------------------
@@ -142,7 +151,7 @@ async def deliver(
 
     If automated checks are required, this creates a validation subtask and returns its id.
     """
-    replica, required = context.node.replica, required_verdicts(gates_of(context, task_id))
+    required = required_verdicts(gates_of(context, task_id))
     document = {
         "attempt": claim.attempt,
         "by": caller_name(context),
@@ -152,6 +161,33 @@ async def deliver(
         "files": change.files if len(change.files) <= FILES_MAX else [],
         "needs": sorted(required),
     }
+    await context.submit(_delivery_writes(context, task_id, claim, result, document))
+    return _check_id(task_id, claim.attempt) if ATTESTED in required else None
+
+
+async def deliver_breakdown(
+    context: Context,
+    goal: WorknodeId,
+    claim: Step,
+    result: Value,
+    subtasks: Sequence[WorknodeId],
+    *,
+    creations: Sequence[Write],
+) -> None:
+    """Submit a goal's *subtasks* for a person's decision, and release the claim."""
+    document = {
+        "attempt": claim.attempt,
+        "by": caller_name(context),
+        "subtasks": list(map(id_text, subtasks)),
+        "needs": [REVIEWED],
+    }
+    await context.submit([*creations, *_delivery_writes(context, goal, claim, result, document)])
+
+
+def _delivery_writes(
+    context: Context, task_id: WorknodeId, claim: Step, result: Value, document: Json
+) -> list[Write]:
+    replica, required = context.node.replica, document["needs"]
     writes: list[Write] = [
         SetRegister(task_id, NS_PLAIN, DELIVERED, from_json(document)),
         SetRegister(task_id, NS_PLAIN, RESULT, result),
@@ -164,8 +200,7 @@ async def deliver(
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
     if ATTESTED in required:
         writes += check_writes(context, task_id, claim.attempt)
-    await context.submit(writes)
-    return _check_id(task_id, claim.attempt) if ATTESTED in required else None
+    return writes
 
 
 def _check_id(task_id: WorknodeId, attempt: int) -> WorknodeId:
@@ -241,7 +276,7 @@ def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     store, backlog = context.node.replica.store, context.node.tasks
     for child in store.tree.family(task_id):
         row = backlog.row(child)
-        is_idle = row is not None and row.status in {"", "pending"} and row.holder is None
+        is_idle = row is not None and row.status in {"", "pending", "failed"} and row.holder is None
         if is_idle and checked_task(store, child) and child not in backlog.claiming:
             yield ClaimTask(child, 0)
             yield FinishTask(
@@ -414,6 +449,12 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
             "yourself",
             hint="let a separate worker check it: mesh work -- mesh gate check",
         )
+    unreviewed = [name for name in review_gates(context, task_id) if name not in args["reviewed"]]
+    if unreviewed and not args["findings"]:
+        raise Precondition(
+            f"the gate {unreviewed[0]} needs a review by an agent",
+            hint="start a reviewer: mesh work --checks --agent NAME",
+        )
     context.node.tasks.claiming.append(check)
     try:
         await _record(context, task_id, ATTESTED, _shortened(args["findings"]))
@@ -434,7 +475,7 @@ def _require_commit(context: Context, task_id: WorknodeId, seen: str | None, com
 # -- people ---------------------------------------------------------------------------------------
 
 
-async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkView:
+async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkView | DecidedGoal:
     """List the tasks in review, or approve or reject one."""
     replica, backlog = context.node.replica, context.node.tasks
     task_id = resolve(replica, args["node"]) if args["node"] else None
@@ -455,6 +496,9 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
         raise UsageError(
             "a rejection needs a reason", hint="say what the next attempt must fix: --reject TEXT"
         )
+    if breakdown.proposed(context, task_id):
+        await breakdown.decide(context, task_id, rejection)
+        return {**work_view(context, task_id), "breakdown_approved": rejection is None}
     _require_reviewer(context, task_id, "review")
     findings = [] if rejection is None else [rejection]
     row = backlog.row(task_id) if backlog.refresh() else None
@@ -486,12 +530,14 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         result = task_state.result.value[1]
     is_pending = delivery is not None and not task_state.is_ended
     missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
+    subtasks = breakdown.proposed(context, task_id)
     long_result, hold = node_of(result), delivery and delivery.hold
     return {
         **reference(replica, task_id),
         "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
         "awaits": [_AWAITS[name] for name in sorted(missing)] or [_AWAITS[REVIEWED]],
-        "gates": [gate.name for gate in gates_of(context, task_id)],
+        "gates": [] if subtasks else [gate.name for gate in gates_of(context, task_id)],
+        "subtasks": breakdown.subtask_views(context, subtasks),
         "by": document.get("by"),
         "commit": document.get("commit"),
         "files": document.get("files") or [],

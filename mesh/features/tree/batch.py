@@ -149,6 +149,19 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
         )
     steps, replica = parse_plan(args["plan"]), context.node.replica
     root = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    ids, writes = await compose_batch(context, root, steps)
+    await context.submit(writes)
+    return [
+        {**reference(replica, task), "ref": step.ref, "depth": step.depth}
+        for task, step in zip(ids, steps, strict=True)
+    ]
+
+
+async def compose_batch(
+    context: Context, root: WorknodeId, steps: Sequence[Step]
+) -> tuple[list[WorknodeId], list[Write]]:
+    """Return the ids of *steps* as new items below *root*, and the writes that create them."""
+    replica = context.node.replica
     # The existing item below which each task is created, directly or as a subtask.
     tops: list[WorknodeId] = []
     for step in steps:
@@ -184,11 +197,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
     top_of = dict(zip(ids, tops, strict=True))
     for top in whys:
         reject_dependency_cycles(context, [link for link in links if top_of[link.node] == top], top)
-    await context.submit([*writes, *links])
-    return [
-        {**reference(replica, task), "ref": step.ref, "depth": step.depth}
-        for task, step in zip(ids, steps, strict=True)
-    ]
+    return ids, [*writes, *links]
 
 
 def _links(

@@ -8,6 +8,7 @@ from typing import Final
 from mesh.operations.spec import Family, Operation
 from mesh.operations.specs import (
     access,
+    breakdowns,
     budgets,
     cluster,
     escalation,
@@ -46,6 +47,7 @@ FAMILIES: Final[tuple[Family, ...]] = (
     web.FAMILY,
     queue.FAMILY,
     review.FAMILY,
+    breakdowns.FAMILY,
     questions.FAMILY,
     budgets.FAMILY,
     files.FAMILY,

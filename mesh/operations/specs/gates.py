@@ -60,6 +60,13 @@ FAMILY: Final = Family(
                     help="Require documentation of public functions.",
                 ),
                 Argument(
+                    "review",
+                    value="PROMPT",
+                    bytes_max=16_000,
+                    help="Require an agent's review with these instructions; see `mesh work "
+                    "--checks --agent`.",
+                ),
+                Argument(
                     "human",
                     "flag",
                     default=False,
@@ -157,6 +164,9 @@ FAMILY: Final = Family(
                         "The problems that the required checks found in a task's submitted work. "
                         "Omit this if it passed."
                     ),
+                ),
+                Argument(
+                    "reviewed", "texts", default=(), help="The gates that an agent has reviewed."
                 ),
                 Argument(
                     "commit",

@@ -55,8 +55,8 @@ FAMILY: Final = Family(
                 "a failed attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`."
             ),
             answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
-            "document`; with a decision, the task",
-            needs="APPROVE and CLAIM for a decision",
+            "document, subtasks`; with a decision, the task",
+            needs="APPROVE and CLAIM for a decision; PLAN and WRITE for one on a breakdown",
             errors=(_MISSING, (5, "it is not in review"), _DENIED),
             may="work",
             subtree=("node",),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs.breakdowns import SUBTASKS
 from mesh.operations.specs.worknodes import BRIEF, FILTERS, WORKNODES_MAX
 
 _MISSING: Final = (3, "no such item")
@@ -77,6 +78,13 @@ _STACK: Final = Argument(
     is_cli_argument=False,
     help="Also claim a task whose prerequisites only wait to land on this git branch.",
 )
+_RUNS_AGENT: Final = Argument(
+    "runs_agent",
+    "flag",
+    default=False,
+    is_cli_argument=False,
+    help="Offer an agent goals to break down, or with `checks` reviews, too.",
+)
 _LIMIT: Final = Argument(
     "limit",
     "int",
@@ -110,6 +118,7 @@ _READY: Final = Operation(
         _CHECKS,
         _RESPECT,
         _REPAIRS,
+        _RUNS_AGENT,
         _STACK,
         _REPOSITORY,
         _LIMIT,
@@ -235,6 +244,7 @@ _DONE: Final = Operation(
                 "under the task."
             ),
         ),
+        SUBTASKS,
         Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
         _UNDER._replace(help="Claim the next task only from this subtree."),
         _SKILLS,
@@ -304,7 +314,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _STACK, _REPOSITORY),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _RUNS_AGENT, _STACK, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "

@@ -119,6 +119,12 @@ _CREATE: Final = Operation(
             ),
         ),
         Argument(
+            "breakdown",
+            "flag",
+            default=False,
+            help="Make the task a goal, which `mesh work --agent` breaks down into subtasks.",
+        ),
+        Argument(
             "exclusive",
             "flag",
             default=False,

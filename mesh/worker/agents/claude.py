@@ -7,7 +7,15 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+from mesh.worker.agents.transcript import (
+    AgentError,
+    Launch,
+    Profile,
+    Transcript,
+    count,
+    escape_mentions,
+    number,
+)
 
 #: It retries a rejected key for minutes. One retry lets it renew an expired token.
 _LOGIN_TRIES_MAX: Final = 2
@@ -89,4 +97,5 @@ PROFILE: Final = Profile(
     _argv,
     _read_event,
     resume=lambda session: ["--resume", session],
+    escape=lambda prompt: escape_mentions(prompt, after=r"(?<!\S)"),
 )

@@ -17,6 +17,7 @@ from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode
 from mesh.worker.agents.jobs import Job, Work
 from mesh.worker.agents.prompt import render
+from mesh.worker.agents.reading import ReadingCheckout
 from mesh.worker.agents.run import AgentRun
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
 from mesh.worker.plain import brief_of
@@ -60,6 +61,8 @@ class AgentDriver:
         return AgentRun(command, self.profile, attempt, Transcript(model=model), job)
 
     def _job(self, assignment: Assignment, checkout: Checkout) -> Job:
+        if isinstance(checkout, ReadingCheckout):
+            return checkout.job
         briefing = f"{checkout.briefing}\n{confinement.current().briefing}"
         return Work(
             render(self.template, assignment.task, brief_of(assignment), briefing),

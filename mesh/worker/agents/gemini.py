@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count
+from mesh.worker.agents.transcript import (
+    AgentError,
+    Launch,
+    Profile,
+    Transcript,
+    count,
+    escape_mentions,
+)
 
 #: A tool that a policy denies is not even registered.
 _REFUSALS: Final = ("policy_violation", "tool_not_registered", "path_not_in_workspace")
@@ -18,14 +25,6 @@ def _argv(launch: Launch) -> list[str]:
         *launch.model_option,
         *("--output-format", "stream-json", "--skip-trust"),
     ]
-
-
-def _escape(prompt: str) -> str:
-    # It attaches the file that follows an `@`, and passes an escaping backslash on to the model.
-    if "@" not in prompt:
-        return prompt
-    note = "The backslash before each at sign in this message is not part of the text."
-    return prompt.replace("@", "\\@") + f"\n{note}\n"
 
 
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
@@ -68,6 +67,6 @@ PROFILE: Final = Profile(
     _argv,
     _read_event,
     resume=lambda session: ["--resume", session],
-    escape=_escape,
+    escape=escape_mentions,
     hides_cut_off=True,
 )

@@ -13,7 +13,7 @@ from mesh.worker.protocols import Outcome, Report
 
 #: As `mesh ask` allows, at four bytes each.
 _QUESTION_CHARACTERS_MAX: Final = 4_000
-_WORDS: Final = ("DONE", "FAILED", "QUESTION")
+WORK_WORDS: Final = ("DONE", "FAILED", "QUESTION")
 _REMINDER: Final = """\
 Your last message had no verdict. Do no further work. Reply with one paragraph that starts with \
 `DONE:` and a summary if the whole task is finished, `FAILED:` and the reason if it is not, or \
@@ -59,7 +59,7 @@ class Work:
     has_reported: Callable[[], bool] = lambda: False
 
     def read(self, answer: str) -> Report | Incomplete:
-        verdict = find_verdict(answer, _WORDS)
+        verdict = find_verdict(answer, WORK_WORDS)
         if verdict is not None:
             is_done = verdict.word == "DONE"
             return Report(Outcome.DONE, verdict.summary) if is_done else given_up(verdict)
@@ -68,7 +68,7 @@ class Work:
         reminder = _REMINDER if self.asks_for_verdict or self.requires_verdict else None
         if self.requires_verdict or not answer:
             return Incomplete(reminder, no_verdict(answer))
-        return Incomplete(reminder, Report(Outcome.DONE, answer))
+        return Incomplete(reminder, Report(Outcome.DONE, answer, remark="no verdict"))
 
 
 def given_up(verdict: Verdict) -> Report:

@@ -7,7 +7,8 @@ mesh is substituted once, so a `$` in a task stays a `$`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from string import Template
 from typing import Any, Final
@@ -20,12 +21,16 @@ TEMPLATE_PATH: Final = Path(".mesh/prompt.md")
 ITEMS_MAX: Final = 10
 ITEM_CHARACTERS_MAX: Final = 4_000
 
-_FAILURES: Final = {"failed": "failed", "rejected": "was rejected in review or landing"}
+_FAILURES: Final = {
+    "failed": "failed",
+    "rejected": "was rejected in review or landing",
+    "returned": "was returned",
+}
 
 DEFAULT_TEMPLATE: Final = """\
 You are working unattended on one task of a shared backlog, in the current folder.
 
-$task$acceptance$context$prerequisites$attempts$workspace$answers$comments$finish"""
+$task$acceptance$context$memory$files$prerequisites$attempts$workspace$answers$comments$finish"""
 
 _FINISH: Final = """\
 Do only this task, and run the checks that apply. In a git repository, commit your work on the \
@@ -64,28 +69,32 @@ def load_template(named: Path | None, folder: Path) -> Template:
 
 
 def render(
-    template: Template, task: Mapping[str, Any], brief: Mapping[str, Any], workspace: str = ""
+    template: Template,
+    task: Mapping[str, Any],
+    brief: Mapping[str, Any],
+    workspace: str = "",
+    **more: str,
 ) -> str:
     """
     Fill in the prompt template for a coding agent that is to work on *task*.
 
     *brief* has the task's parents, dependencies, earlier attempts and questions; *workspace* has
-    notes on the state of its working directory.
+    notes on the state of its working directory. *more* adds or replaces placeholders.
     """
     fields = task["fields"]
     heading = f"# Task {task['short']}: {task['title']}"
     details = (fields.get(name) for name in ("description", "design", "notes"))
     comments = (
-        _item(f"{comment.get('author')} wrote", comment.get("text"))
+        item(f"{comment.get('author')} wrote", comment.get("text"))
         for comment in fields.get("comments", ())
         if isinstance(comment, dict) and comment.get("type") not in ("question", "answer")
     )
     parents = (
-        _item(f'Part of the {parent["kind"]} "{parent["title"]}"', parent["description"])
+        item(f'Part of the {parent["kind"]} "{parent["title"]}"', parent["description"])
         for parent in brief.get("parents", ())
     )
     failures = (
-        _item(
+        item(
             f"Attempt {attempt.get('run', attempt['attempt'])} {_FAILURES[attempt['outcome']]}",
             attempt["reason"],
         )
@@ -93,36 +102,52 @@ def render(
         if attempt["outcome"] in _FAILURES
     )
     alerts = [
-        _item("Escalated, still open", alert["title"]) for alert in brief.get("escalations", ())
+        item("Escalated, still open", alert["title"]) for alert in brief.get("escalations", ())
     ]
     text = template.safe_substitute(
         id=task["short"],
         title=task["title"],
         task="".join(f"{part}\n\n" for part in (heading, *details) if part),
-        acceptance=_section("Acceptance criteria", [str(fields.get("acceptance_criteria") or "")]),
-        context=_section("Context", parents),
-        prerequisites=_section("Prerequisites", map(_prerequisite, brief.get("prerequisites", ()))),
-        attempts=_section("Earlier attempts", _latest(failures)),
-        workspace=_section("Your folder", [workspace.strip()]),
-        answers=_section(
+        acceptance=section("Acceptance criteria", [str(fields.get("acceptance_criteria") or "")]),
+        context=section("Context", parents),
+        prerequisites=section("Prerequisites", map(_prerequisite, brief.get("prerequisites", ()))),
+        attempts=section("Earlier attempts", _latest(failures)),
+        workspace=section("Your folder", [workspace.strip()]),
+        answers=section(
             "Questions and answers", [*_latest(map(_dialogue, brief.get("questions", ()))), *alerts]
         ),
-        comments=_section("Comments", _latest(comments)),
-        finish=_section("How to finish", [_FINISH.format(id=task["short"])]),
+        comments=section("Comments", _latest(comments)),
+        memory=section("Decisions and known fixes", _memory(brief)),
+        files=section("Files", (item("Rule", rule) for rule in brief.get("file_rules", ()))),
+        **{"finish": section("How to finish", [_FINISH.format(id=task["short"])]), **more},
     )
     return text.rstrip() + "\n"
 
 
-def _section(title: str, items: Iterable[str]) -> str:
+def section(title: str, items: Iterable[str]) -> str:
     body = "\n".join(items)
     return f"## {title}\n\n{body}\n\n" if body else ""
+
+
+def fenced(text: str, language: str = "") -> str:
+    """Format a code block that nothing in *text* can close."""
+    fence = "`" * (max(map(len, re.findall("``+", text)), default=2) + 1)
+    return f"{fence}{language}\n{text}\n{fence}"
+
+
+def _memory(brief: Mapping[str, Any]) -> Iterator[str]:
+    for decision in brief.get("decisions", ()):
+        reason = f" (because: {decision['rationale']})" if decision["rationale"] else ""
+        yield item(f'Decided on "{decision["title"]}"', f"{decision['choice'] or ''}{reason}")
+    for error in brief.get("fixes", ()):
+        yield item(f'Known fix for "{error["title"]}"', error["fix"])
 
 
 def _latest(items: Iterable[str]) -> list[str]:
     return list(items)[-ITEMS_MAX:]
 
 
-def _item(label: str, text: object) -> str:
+def item(label: str, text: object) -> str:
     """Format a Markdown list item, indented so that *text* cannot pass for another section."""
     body = str(text or "").strip()
     if len(body) > ITEM_CHARACTERS_MAX:
@@ -134,10 +159,10 @@ def _prerequisite(other: Mapping[str, Any]) -> str:
     state = ", ".join(
         filter(None, [other["status"], other["branch"] and f"branch {other['branch']}"])
     )
-    return _item(f'{other["short"]} "{other["title"]}" ({state})', other["result"])
+    return item(f'{other["short"]} "{other["title"]}" ({state})', other["result"])
 
 
 def _dialogue(question: Mapping[str, Any]) -> str:
     answer = question["answer"]
-    reply = _item(f"Answer by {answer['by']}", answer["text"]) if answer else "- Not answered"
-    return f"{_item('Question', question['text'])}\n{reply}"
+    reply = item(f"Answer by {answer['by']}", answer["text"]) if answer else "- Not answered"
+    return f"{item('Question', question['text'])}\n{reply}"

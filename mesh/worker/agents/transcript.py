@@ -154,6 +154,19 @@ class Launch:
         return self.default("--model", self.model, unless=["-m"]) if self.model else []
 
 
+def escape_mentions(prompt: str, *, after: str = "") -> str:
+    """
+    Keep a program from attaching the file whose name follows an `@` in the prompt.
+
+    *after* is a look-behind that limits which signs it reads so. It passes the backslash on.
+    """
+    escaped, count = re.subn(f"{after}@", r"\\@", prompt)
+    note = (
+        "\nA backslash before an at sign in this message is an escape, and not part of the text.\n"
+    )
+    return escaped + note if count else prompt
+
+
 def _ignore(_transcript: Transcript, _line: str) -> None:
     return
 

@@ -143,7 +143,8 @@ const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}
   [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id));
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
-  [taskLink(task), h('span.meta', {}, task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`)],
+  [taskLink(task), h('span.meta', {}, task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
+    task.subtasks.length > 0 && `, proposes ${plural(task.subtasks.length, 'subtask')}`)],
   [
     h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
     button('', 'approve', 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),

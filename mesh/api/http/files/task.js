@@ -2,6 +2,7 @@
 
 import { call } from './api.js';
 import { attachments, isAttachment } from './attachments.js';
+import { breakdown } from './breakdown.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
@@ -110,6 +111,7 @@ function decision(task, review) {
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
     review.result && markdown(review.result),
     review.document && longResult(review.document),
+    review.subtasks.length > 0 && breakdown(review.subtasks),
     composer('reject', task.id, 'What should the next attempt change?',
       [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
