@@ -1,5 +1,5 @@
 """
-`make demo`: three real nodes on this machine work through a backlog, and one of them is killed.
+`make demo`: three real nodes on this machine take a goal to landed code, and one is killed.
 
 Every line printed reports something that was just done or measured. The agents are scripts.
 """

@@ -1,4 +1,4 @@
-"""The demo with git: scripted agents build a small program, without a git server."""
+"""The demo with git: scripted agents take one goal to reviewed code, without a git server."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 import textwrap
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -14,19 +15,12 @@ from attrs import define, field
 
 from cli.demo import scripted_agent as agent
 from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait, wait_until_equal
+from cli.output.breakdowns import subtask_lines
 from mesh.worker.git.process import Git
 
-#: Each task with its prerequisites.
-_PLAN: Final = {
-    agent.TOKENS: (),
-    agent.OPERATORS: (),
-    agent.EVALUATE: (agent.TOKENS, agent.OPERATORS),
-    agent.SUBTRACT: (agent.EVALUATE,),
-    agent.MULTIPLY: (agent.EVALUATE,),
-    agent.COMMAND: (agent.SUBTRACT, agent.MULTIPLY),
-    agent.DOCUMENT: (agent.COMMAND,),
-}
 _CHECK: Final = "./check"
+_LANDING: Final = ("main", "--via", "mesh", "--check", _CHECK)
+_AGENT: Final = ("--no-sandbox", "--agent", "custom", "--", "./scripted-agent")
 _LIMIT_S: Final = 4 * STEP_TIMEOUT_S
 
 
@@ -45,52 +39,73 @@ class _Output:
                     print(f"     {name:<7} {line}", flush=True)
             self._shown[name] = len(lines)
 
+    def wait(self, condition: Callable[[], bool], failure: str) -> None:
+        def show_and_test() -> bool:
+            is_met = condition()
+            self.show()
+            return is_met
+
+        wait(show_and_test, failure, _LIMIT_S)
+
 
 def run(machines: list[Machine], folder: Path) -> None:
-    anna, signals = machines[0], folder / "signals"
+    anna, signals, output = machines[0], folder / "signals", _Output()
     signals.mkdir()
     # The user's own git settings, such as hooks and signing, are not meant for these repositories.
     os.environ.update(GIT_CONFIG_GLOBAL=os.devnull, DEMO_SIGNALS=str(signals))
-    heading("2. Each machine has a clone of a new repository, with no git server. The backlog:")
-    clones = _make_clones(machines, folder)
-    tasks = _create_tasks(anna)
-    wait_until_equal(machines)
-
     heading(
-        "3. anna merges finished work into main. Each machine runs a SCRIPTED agent: prepared "
-        "edits, no model."
+        "2. Each machine has a clone of a new repository, with no git server, and runs a SCRIPTED "
+        "agent:\n   prepared answers and edits, no model. anna also runs a reviewer and the lander."
     )
-    output, options = _Output(), ("main", "--via", "mesh", "--check", _CHECK)
-    output.logs["lander"] = anna.start("land", *options, folder=clones[anna])
+    clones = _make_clones(machines, folder)
+    anna.mesh("gate", "add", "review", "--review", "Check the acceptance criteria.")
+    output.logs["lander"] = anna.start("land", *_LANDING, folder=clones[anna])
+    output.logs["review"] = anna.start("work", "--checks", *_AGENT, folder=clones[anna])
     wait(lambda: "epoch" in output.logs["lander"].read_text(), "`mesh land` did not start")
     for machine in machines:
         # The lander's machine leaves the task alone during which a machine is killed.
         skills = ("--skills", "core") if machine is anna else ()
-        arguments = ("work", "--worktree", "--land", *options, *skills, "--", "./scripted-agent")
+        arguments = ("work", "--land", *_LANDING, *skills, *_AGENT)
         output.logs[machine.name] = machine.start(*arguments, folder=clones[machine])
 
-    def has_checkpoint() -> bool:
-        output.show()
-        bundles = anna.call("file_list", node=tasks[agent.COMMAND], role="bundle")
-        return any(bundle["local"] for bundle in bundles)
+    heading("3. anna states one goal. An agent breaks it down, and she approves.")
+    goal = anna.mesh("create", agent.GOAL, "--breakdown")["short"]
+    output.wait(lambda: bool(anna.call("review", node=goal)), "no breakdown was proposed")
+    subtasks = anna.call("review", node=goal)[0]["subtasks"]
+    print(textwrap.indent("\n".join(subtask_lines(subtasks)), "     "))
+    tasks = {task["title"]: task["id"] for task in subtasks}
+    anna.call("update", node=tasks[agent.COMMAND], set=[["skills", "cli"]])
+    anna.mesh("review", goal, "--approve")
 
-    wait(has_checkpoint, "no checkpoint of the command line was published", _LIMIT_S)
-    holder = anna.call("show", node=tasks[agent.COMMAND])["claim"]["node_id"]
-    victim = next(machine for machine in machines if machine.call("status")["node_id"] == holder)
-    heading(
-        f"4. {victim.name} is killed halfway through '{agent.COMMAND}'; another machine continues."
-    )
-    victim.kill()
+    heading("4. The agents work in parallel. Each change is reviewed, checked and merged.")
+    victim = _kill_one(machines, tasks[agent.COMMAND], output)
 
     def is_finished() -> bool:
-        is_done = all(anna.call("show", node=task)["stage"] == "done" for task in tasks.values())
-        is_updated = (clones[anna] / "README.md").exists()
-        output.show()
-        return is_done and is_updated
+        is_done = anna.call("show", node=goal)["stage"] == "done"
+        return is_done and (clones[anna] / "calc.py").exists()
 
-    wait(is_finished, "not every task has landed", _LIMIT_S)
+    output.wait(is_finished, "the goal was not completed")
+    if agent.FINDING not in (anna.call("show", node=tasks[agent.EVALUATE])["failure"] or ""):
+        raise DemoFailed("the reviewer did not reject the faulty change")
     wait_until_equal([machine for machine in machines if machine is not victim])
     _show_result(clones[anna])
+
+
+def _kill_one(machines: list[Machine], task: str, output: _Output) -> Machine:
+    """Kill the machine that works on *task*, once it has published a checkpoint."""
+    anna = machines[0]
+
+    def has_checkpoint() -> bool:
+        return any(bundle["local"] for bundle in anna.call("file_list", node=task, role="bundle"))
+
+    output.wait(has_checkpoint, "no checkpoint of the command line was published")
+    holder = anna.call("show", node=task)["claim"]["node_id"]
+    victim = next(machine for machine in machines if machine.call("status")["node_id"] == holder)
+    heading(
+        f"5. {victim.name} is killed halfway through '{agent.COMMAND}'; another machine continues."
+    )
+    victim.kill()
+    return victim
 
 
 def _make_clones(machines: list[Machine], folder: Path) -> dict[Machine, Path]:
@@ -114,28 +129,16 @@ def _make_clones(machines: list[Machine], folder: Path) -> dict[Machine, Path]:
     return clones
 
 
-def _create_tasks(machine: Machine) -> dict[str, str]:
-    """Create the demo's tasks with their dependencies; return their short ids by title."""
-    tasks: dict[str, str] = {}
-    for title, prerequisites in _PLAN.items():
-        after = [tasks[other] for other in prerequisites]
-        skills = [["skills", "cli"]] if title == agent.COMMAND else []
-        tasks[title] = machine.call("create", title=title, after=after, set=skills)["short"]
-        needs = f"after {', '.join(after)}" if after else ""
-        print(f"     {tasks[title]}  {title:<32}{needs}".rstrip())
-    return tasks
-
-
 def _show_result(clone: Path) -> None:
-    heading("5. The history of main, with one checked merge for each task:")
+    heading("6. The goal is done. The history of main has one checked merge for each subtask:")
     git = Git(clone)
     print(textwrap.indent(git("log", "--graph", "--format=%h %s (%an)", "main"), "     "))
     merges = git("rev-list", "--count", "--first-parent", "--merges", "main")
-    if int(merges) != len(_PLAN):
+    if int(merges) != len(agent.PLAN):
         raise DemoFailed(
-            f"expected one merge commit for each of {len(_PLAN)} tasks, found {merges}"
+            f"expected one merge commit for each of {len(agent.PLAN)} tasks, found {merges}"
         )
-    heading("6. The program and its tests:")
+    heading("7. The program and its tests:")
     for shown, command in (
         ("python calc.py 2 3 + 4 '*'", [sys.executable, "-B", "calc.py", "2", "3", "+", "4", "*"]),
         (_CHECK, [_CHECK]),

@@ -68,7 +68,7 @@ class Machine:
 
     def start(self, *arguments: str, folder: Path | None = None) -> Path:
         """Start a `mesh` command in the background; return the file that receives its output."""
-        log = self.home.with_name(f"{self.name}-{arguments[0]}.log")
+        log = self.home.with_name(f"{self.name}-{len(self._running)}.log")
         paths = [str(Path(__file__).parents[2]), *filter(None, [os.environ.get("PYTHONPATH")])]
         with log.open("wb") as output:
             process = subprocess.Popen(  # noqa: S603 - as above

@@ -1,18 +1,21 @@
 """
-The demo's stand-in for a coding agent. It uses no model: it writes prepared code for each task.
+The demo's stand-in for a coding agent. It uses no model: its answers and its code are prepared.
 
-It runs as a plain script in the task's worktree. `DEMO_SIGNALS` names a folder by which it
-arranges the demo's conflict and tells the demo when to kill its machine.
+It runs with `--agent custom`, and plans, implements or reviews as its prompt asks. `DEMO_SIGNALS`
+names a folder by which it arranges the demo's conflict, and hangs only once.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import sys
 import time
 from pathlib import Path
 from typing import Final
 
+GOAL: Final = "Build a postfix calculator"
 TOKENS: Final = "Split expressions into tokens"
 OPERATORS: Final = "Add an operator table"
 EVALUATE: Final = "Evaluate postfix expressions"
@@ -23,6 +26,22 @@ DOCUMENT: Final = "Document the program"
 #: The signal that the command line is half written.
 HALFWAY: Final = "halfway"
 
+#: Each subtask with its prerequisites, its module and its acceptance criterion.
+PLAN: Final = {
+    TOKENS: ((), "tokens.py", "Numbers become integers"),
+    OPERATORS: ((), "operators.py", "It has addition"),
+    DOCUMENT: ((), "README.md", "It has an example"),
+    EVALUATE: ((TOKENS, OPERATORS), "evaluate.py", "Leftover numbers are an error"),
+    SUBTRACT: ((OPERATORS,), "operators.py", "The table has -"),
+    MULTIPLY: ((OPERATORS,), "operators.py", "The table has *"),
+    COMMAND: ((EVALUATE, MULTIPLY), "calc.py", "It prints the value of its arguments"),
+}
+FINDING: Final = "evaluate.py accepts `1 2`, but leftover numbers must be an error."
+
+_LEFTOVERS: Final = """\
+    if len(stack) != 1:
+        raise ValueError(f"not one expression: {text}")
+"""
 _EVALUATOR: Final = """\
 from operators import OPERATORS
 from tokens import tokenize
@@ -67,15 +86,30 @@ _TESTS: Final = {
     TOKENS: ("tokens", 'tokenize("1 2 +")', [1, 2, "+"]),
     OPERATORS: ("operators", 'OPERATORS["+"](1, 2)', 3),
     EVALUATE: ("evaluate", 'evaluate("1 2 + 4 +")', 7),
-    SUBTRACT: ("evaluate", 'evaluate("5 3 -")', 2),
-    MULTIPLY: ("evaluate", 'evaluate("5 3 *")', 15),
+    SUBTRACT: ("operators", 'OPERATORS["-"](5, 3)', 2),
+    MULTIPLY: ("operators", 'OPERATORS["*"](5, 3)', 15),
     COMMAND: ("calc", 'main(["2", "3", "+", "4", "*"])', 20),
 }
 _RIVALS: Final = {SUBTRACT: ("-", "sub", MULTIPLY), MULTIPLY: ("*", "mul", SUBTRACT)}
 
 
 def main() -> None:
-    title, signals = os.environ["MESH_TASK_TITLE"], Path(os.environ["DEMO_SIGNALS"])
+    prompt, title = sys.stdin.read(), os.environ["MESH_TASK_TITLE"]
+    if prompt.startswith("You are planning"):
+        subtasks = [
+            {"title": name, "after": after, "files": [file, "test_*"], "acceptance_criteria": text}
+            for name, (after, file, text) in PLAN.items()
+        ]
+        print(f"One subtask for each module and operator.\n\n```json\n{json.dumps(subtasks)}\n```")
+    elif prompt.startswith("You are reviewing"):
+        is_wrong = EVALUATE in title and "raise ValueError" not in Path("evaluate.py").read_text()
+        print(f"REJECT: {FINDING}" if is_wrong else "APPROVE: It meets the criteria.")
+    else:
+        _implement(title, prompt, Path(os.environ["DEMO_SIGNALS"]))
+        print(f"DONE: {PLAN[title][2]}.")
+
+
+def _implement(title: str, prompt: str, signals: Path) -> None:
     if conflicts := os.environ["MESH_TASK_CONFLICTS"].split():
         for path in map(Path, conflicts):
             path.write_text(re.sub(r"(?m)^[<=>]{7}.*\n", "", path.read_text()))
@@ -84,11 +118,15 @@ def main() -> None:
         _add_operator(title, signals)
     elif title == COMMAND:
         _write_command(signals)
+    elif title == EVALUATE and FINDING in prompt:
+        Path(_FILES[title][0]).write_text(
+            _EVALUATOR.replace("    return", f"{_LEFTOVERS}    return")
+        )
     else:
         Path(_FILES[title][0]).write_text(_FILES[title][1])
     if title in _TESTS:
         module, call, expected = _TESTS[title]
-        name = title.split()[-1].lower() if title in _RIVALS else module
+        name = title.rpartition(" ")[2].lower() if title in _RIVALS else module
         Path(f"test_{name}.py").write_text(
             f"import unittest\n\nimport {module}\n\n\nclass Test(unittest.TestCase):\n"
             f"    def test_{name}(self):\n        self.assertEqual({module}.{call}, {expected!r})\n"

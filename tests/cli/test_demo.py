@@ -29,11 +29,12 @@ def demo(folder: Path, **variables: str) -> str:
     return run.stdout
 
 
-def test_the_demo_lands_a_program_through_a_conflict_and_a_killed_machine(tmp_path: Path) -> None:
+def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_and_a_kill(tmp_path: Path) -> None:
     output = demo(tmp_path)
     for text in (
         "SCRIPTED",
         "merge conflict with main in operators.py",
+        "leftover numbers must be an error",
         "is killed",
         "Ran 6 tests",
     ):
