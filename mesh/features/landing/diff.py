@@ -135,7 +135,8 @@ def _evidence(
         # An attempt after the delivery, or one that ran at the same time.
         patch = _latest(replica, task_id, "patch", {commit}, claimants)
     commits = {commit, str(delivered)} if state.result is not None else {commit}
-    return patch, _latest(replica, task_id, "check", commits, landers)
+    # The agent may run on the lander's machine, but only until it has delivered.
+    return patch, _latest(replica, task_id, "check", commits, landers, after=delivery.hlc)
 
 
 def _latest(
@@ -145,6 +146,7 @@ def _latest(
     commits: Collection[str],
     authors: Collection[NodeKey],
     *,
+    after: int = 0,
     before: float = math.inf,
 ) -> FileRecord | None:
     """Return the last file of *role* on one of *commits* that only one of *authors* has written."""
@@ -155,7 +157,7 @@ def _latest(
         return file.author in authors and all(
             isinstance(cell, RegisterCell)
             and replica.author_of(cell.dot) == file.author
-            and cell.hlc < before
+            and after < cell.hlc < before
             for cell in written
         )
 
