@@ -10,9 +10,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
+from cli.output.budgets import usage_line
+from cli.output.queries import landing_counts
 from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
 from cli.output.waits import cause_lines
-from mesh.core.errors import MeshError, NotFound
+from mesh.core.errors import MeshError, NotFound, Unavailable
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -27,24 +29,28 @@ _COMMANDS: Final = """\
 def show(app: App) -> int:
     """Print what plain `mesh` shows: the user's claimed tasks, messages and ready tasks."""
     app.session = app.session or find_session()[0]
-    causes = []
-    # Older nodes do not have this operation.
+    causes, summary = [], None
     try:
         causes = app.call("causes", {"all": True})
+        summary = app.call("period_summary", {"steps": 1})
     except MeshError as error:
-        if error.code != NotFound.code:
+        # Older nodes lack `causes`, and a node that rebuilds its index has no summary.
+        if error.code not in {NotFound.code, Unavailable.code}:
             raise
-    app.done(None, text_of(app.call("prime"), app.call("backlog"), causes))
+    app.done(None, text_of(app.call("prime"), app.call("backlog"), causes, summary))
     return 0
 
 
 def text_of(
-    data: dict[str, Any], backlog: dict[str, int], causes: Sequence[dict[str, Any]] = ()
+    data: dict[str, Any],
+    backlog: dict[str, int],
+    causes: Sequence[dict[str, Any]] = (),
+    summary: dict[str, Any] | None = None,
 ) -> str:
     """
     Render the user's claimed tasks, messages and ready tasks, for `mesh` without arguments.
 
-    The arguments are the results of the operations `prime`, `backlog` and `causes`.
+    The arguments are the results of `prime`, `backlog`, `causes` and `period_summary`.
     """
     lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
     if not data["running"]:
@@ -52,10 +58,19 @@ def text_of(
     urgent = list(cause_lines(cause for cause in causes if cause["needs_person"]))
     if len(urgent) > _URGENT_LINES_MAX:
         urgent[_URGENT_LINES_MAX:] = ["and more: mesh report"]
-    for title, rows in [("needs a person", urgent), *_sections(data, backlog)]:
+    lead = [("needs a person", urgent), ("last 24 hours (mesh report)", _account(summary))]
+    for title, rows in [*lead, *_sections(data, backlog)]:
         if rows:
             lines += ["", title, *(f"  {line}" for line in rows)]
     return "\n".join([*lines, "", _COMMANDS])
+
+
+def _account(summary: dict[str, Any] | None) -> list[str]:
+    if summary is None or not summary["usage"]["runs"]:
+        return []
+    unusual = [f"{len(summary[name])} {name}" for name in ("flagged", "returned") if summary[name]]
+    done = f"{summary['done']['count']} done{landing_counts(summary)}"
+    return [", ".join([done, *unusual]), usage_line(summary["usage"])]
 
 
 def _rows(found: Iterable[tuple[dict[str, Any], str]]) -> list[str]:

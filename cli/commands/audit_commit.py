@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,13 +22,21 @@ def audit_revision(name: str, audit: Callable[[str], Any]) -> Any:
         merges = repository.git("rev-list", *ancestry, f"^{commit}").split()
     except MeshError:
         return None
-    with suppress(NotFound):
-        return audit(commit)
+    if found := _task_of(commit, audit):
+        return found
     for merge in merges[:_MERGES_MAX]:
-        if not repository.contains(f"{merge}^", commit):
-            with suppress(NotFound):
-                found = audit(merge)
-                # An agent that merges the target into its branch did not write those commits.
-                if "task" in found and found["task"]["landing"]["commit"] == merge:
-                    return found
+        found = None if repository.contains(f"{merge}^", commit) else _task_of(merge, audit)
+        # An agent that merges the target into its branch did not write those commits.
+        if found and found["task"]["landing"]["commit"] == merge:
+            return found
     return None
+
+
+def _task_of(commit: str, audit: Callable[[str], Any]) -> Any:
+    try:
+        found = audit(commit)
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        return None
+    return found if "task" in found else None

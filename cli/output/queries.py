@@ -39,7 +39,7 @@ def report(data: dict[str, Any]) -> str:
         lines += _causes(data["causes"])
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
-    lines += ["", f"finished{when}: {data['finished']}{_landings(data)}"]
+    lines += ["", f"finished{when}: {data['finished']}{landing_counts(data)}"]
     lines += _finished(data["last"], data["finished"])
     lines += _listed(
         f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
@@ -72,7 +72,8 @@ def _causes(causes: list[dict[str, Any]]) -> list[str]:
     return lines + (["", "waiting:", *others] if others else [])
 
 
-def _landings(data: dict[str, Any]) -> str:
+def landing_counts(data: dict[str, Any]) -> str:
+    """Return how a period's tasks landed, in parentheses; nothing if none did."""
     counts = data.get("landings", {}).items()
     text = ", ".join(f"{count} {_LANDINGS.get(status, status)}" for status, count in counts)
     return text and f" ({'of the latest: ' if data['is_partial'] else ''}{text})"

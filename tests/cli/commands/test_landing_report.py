@@ -21,7 +21,9 @@ def test_audit_finds_the_task_of_any_of_its_commits(running: Machine, tmp_path: 
     assert (worked.returncode, "not landed" in worked.stderr) == (0, False)
     sh(folder, "git pull -q --ff-only")
     for revision in ("HEAD", sh(folder, "git log --format=%h -- 1")):
-        text = running.run("audit", revision, cwd=folder).stdout
+        audited = running.run("audit", revision, cwd=folder)
+        assert audited.returncode == 0, audited.stderr
+        text = audited.stdout
         assert "Two commits" in text.splitlines()[0]
         assert "true: passed" in text
     assert running.run("audit", "HEAD^", cwd=folder).returncode == 3

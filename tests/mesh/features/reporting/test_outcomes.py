@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cli import overview
 from cli.output import access, landing, queries, worknodes
 from mesh.core.errors import Conflict, NotFound
 from tests.mesh.features.members import Member, mesh_of
@@ -112,6 +113,8 @@ async def test_the_report_lists_returns_in_its_period(tmp_path: Path) -> None:
         await deliver(anna, landed)
         await land(anna, landed)
         report, earlier = await anna.do("report"), await anna.do("report", until="2020-01-01")
+        front = [await anna.do(name) for name in ("prime", "backlog", "causes", "period_summary")]
+    assert "1 done (1 landed and checked), 2 returned" in overview.text_of(*front)
     returned = {task["title"]: (task["returns"], task["reason"]) for task in report["returned"]}
     assert returned == dict.fromkeys(("landed", "waiting"), ({"check": 1}, "the check failed"))
     assert (earlier["returned"], earlier["landings"]) == ([], {})
@@ -151,10 +154,11 @@ async def test_check_output_counts_only_from_the_lander(tmp_path: Path) -> None:
 
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
-        task = await delivered(anna, "task")
+        task = await anna.new("task")
         await attach(anna, "by the agent")
-        assert (await anna.do("diff", node=task))["check"] is None
+        await deliver(anna, task)
         await as_lander(anna, "claim", task)
+        assert (await anna.do("diff", node=task))["check"] is None
         await attach(anna, "by the lander")
         await mesh.agree(anna, ben)
         await attach(ben, "by another member")
