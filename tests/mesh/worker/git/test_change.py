@@ -11,6 +11,7 @@ from mesh.worker.gates import run_gates
 from mesh.worker.protocols import Outcome, Report
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, clone, sh
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
 
@@ -38,7 +39,7 @@ def last_attempt(member: Worker, task: str) -> dict[str, str]:
     return dict(member.client.show(task)["attempts"][-1])
 
 
-@pytest.mark.parametrize("update", ["merge --no-edit", "rebase"])
+@pytest.mark.parametrize("update", tiered(["merge --no-edit", "rebase"], quick=1))
 def test_work_that_the_agent_pulled_in_is_not_its_change(
     worker: Workers, origin: Path, update: str
 ) -> None:
@@ -77,6 +78,7 @@ def test_the_lander_checks_the_plan_as_the_deliverer(worker: Workers, origin: Pa
     assert "plan_violation: b is outside" in last_attempt(member, forbidden)["reason"]
 
 
+@pytest.mark.full
 def test_a_deletion_is_checked_at_delivery_and_by_the_lander(worker: Workers) -> None:
     member = worker(branch="main")
     early, late = member.client.new("Early"), member.client.new("Late")
@@ -91,6 +93,22 @@ def test_a_deletion_is_checked_at_delivery_and_by_the_lander(worker: Workers) ->
         member.client.call("done", {"node": late, "folder": str(member.clone), **arguments})
 
 
+def test_a_rejected_file_is_measured_again_without_a_worktree(
+    worker: Workers, nodes: Nodes
+) -> None:
+    member, person = worker(), nodes.client()
+    person.call("gate_add", {"name": "eyes", "human": True})
+    task = member.client.new("Plain")
+    for name in ("rejected", "harmless"):
+        member.client.call("claim", {"node": task})
+        commit = f"touch {name}; git add .; git commit -qm {name}"
+        sh(member.clone, commit, GIT_AUTHOR_DATE="2020-01-01T00:00:00Z")
+        member.client.call("done", {"node": task, "folder": str(member.clone)})
+        (item,) = person.call("review", {})
+        person.call("review", {"node": task, "reject": "no"})
+    assert item["files"] == ["harmless", "rejected"]
+
+
 def test_gates_measure_the_change_and_nothing_else(worker: Workers) -> None:
     member = worker()
     sh(member.clone, "printf 'def old():\n    pass\n' > old.py; git add .; git commit -qm old")
@@ -102,7 +120,7 @@ def test_gates_measure_the_change_and_nothing_else(worker: Workers) -> None:
     assert found and all("new.py" in finding for finding in found)
 
 
-@pytest.mark.parametrize("when", ["running", "delivered", "failed"])
+@pytest.mark.parametrize("when", tiered(["running", "delivered", "failed"], quick=1))
 def test_a_removed_commit_never_returns(worker: Workers, origin: Path, when: str) -> None:
     push(origin, "touch secret", "mistake")
     member = worker(branch="main")
@@ -123,6 +141,7 @@ def test_a_removed_commit_never_returns(worker: Workers, origin: Path, when: str
     assert "b/greeting" in patch_of(member, task)
 
 
+@pytest.mark.full
 def test_a_replayed_branch_lands_where_forced_pushes_are_forbidden(
     worker: Workers, origin: Path
 ) -> None:
@@ -136,6 +155,7 @@ def test_a_replayed_branch_lands_where_forced_pushes_are_forbidden(
     assert files_on(origin) == {"greeting"}
 
 
+@pytest.mark.full
 def test_a_removed_commit_that_the_agent_merged_never_returns(
     worker: Workers, origin: Path
 ) -> None:
@@ -150,6 +170,7 @@ def test_a_removed_commit_that_the_agent_merged_never_returns(
     assert files_on(origin) == {"greeting"}
 
 
+@pytest.mark.full
 def test_a_replayed_patch_that_differs_is_reviewed_again(
     worker: Workers, origin: Path, nodes: Nodes
 ) -> None:
@@ -168,6 +189,7 @@ def test_a_replayed_patch_that_differs_is_reviewed_again(
     assert "b/b" in patch_of(member, task) and "b/a" not in patch_of(member, task)
 
 
+@pytest.mark.full
 def test_a_reopened_task_does_not_repeat_its_squashed_change(worker: Workers, origin: Path) -> None:
     member = worker(branch="main", squash=True)
     task = member.client.new("Twice")
@@ -186,7 +208,9 @@ def test_commits_that_the_agent_pushed_stay_its_change(worker: Workers) -> None:
     assert member.do(member.client.new("Eager"), script).done_arguments["files"] == ["made"]
 
 
-@pytest.mark.parametrize("way", ["field", "merge", "copy", "killed", "attempt", "prerequisite"])
+@pytest.mark.parametrize(
+    "way", tiered(["field", "merge", "copy", "killed", "attempt", "prerequisite"], quick=1)
+)
 def test_the_users_unpublished_commits_stay_local(worker: Workers, origin: Path, way: str) -> None:
     member = worker(branch="main")
     sh(member.clone, "git checkout -qb private; touch draft; git add .; git commit -qm draft")
@@ -214,6 +238,7 @@ def test_the_users_unpublished_commits_stay_local(worker: Workers, origin: Path,
     assert sh(member.clone, "git rev-parse private") == private
 
 
+@pytest.mark.full
 def test_a_published_branch_named_on_the_task_is_part_of_its_change(
     worker: Workers, origin: Path
 ) -> None:

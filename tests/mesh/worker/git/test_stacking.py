@@ -10,6 +10,7 @@ from mesh.worker.protocols import Abort, Outcome
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, Worker, sh
 from tests.mesh.worker.git.test_change import files_on, patch_of, push
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
 STRICT = [["max_retries", 0]]
@@ -59,6 +60,20 @@ def test_an_offline_chain_lands_in_order(worker: Workers, origin: Path, squash: 
     assert sh(origin, "git branch --format='%(refname:short)'") == "main"
 
 
+@pytest.mark.full
+def test_a_stack_lands_without_a_git_server(worker: Workers) -> None:
+    member = worker("one", branch="main", via="mesh", stack=True)
+    lander = worker("two", branch="main", via="mesh", squash=True)
+    lander.take_role()
+    _, second = pair(member)
+    lander.land()
+    assert (member.client.stage(second), files_on(lander.clone, "mesh/main")) == (
+        "done",
+        {"first", "second"},
+    )
+
+
+@pytest.mark.full
 def test_only_approved_deliveries_for_the_same_target_are_stacked_on(
     worker: Workers, nodes: Nodes
 ) -> None:
@@ -82,6 +97,7 @@ def test_only_approved_deliveries_for_the_same_target_are_stacked_on(
 
 
 @pytest.mark.parametrize("squash", [False, True])
+@pytest.mark.full
 def test_a_dependant_waits_for_a_returned_prerequisite_and_lands_on_its_new_code(
     worker: Workers, origin: Path, squash: bool
 ) -> None:
@@ -98,7 +114,7 @@ def test_a_dependant_waits_for_a_returned_prerequisite_and_lands_on_its_new_code
     assert sh(origin, "git log --full-history --format=%s main -- wrong") == ""
 
 
-@pytest.mark.parametrize("status", ["cancelled", "failed"])
+@pytest.mark.parametrize("status", tiered(["cancelled", "failed"], quick=1))
 def test_a_dependant_is_returned_when_its_prerequisite_ends(
     worker: Workers, origin: Path, status: str
 ) -> None:
@@ -118,6 +134,7 @@ def test_a_dependant_is_returned_when_its_prerequisite_ends(
     assert files_on(origin) == {"second"}
 
 
+@pytest.mark.full
 def test_a_killed_stacked_attempt_drops_a_cancelled_prerequisite(
     worker: Workers, origin: Path
 ) -> None:
@@ -140,6 +157,7 @@ def test_a_killed_stacked_attempt_drops_a_cancelled_prerequisite(
     assert files_on(origin) == {"second"}
 
 
+@pytest.mark.full
 def test_a_task_on_two_prerequisites_changes_only_its_own_files(
     worker: Workers, origin: Path
 ) -> None:

@@ -12,12 +12,13 @@ from mesh.worker.protocols import Outcome
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.git.test_change import files_on, push
+from tests.tiers import tiered
 
 pytestmark = pytest.mark.integration
 STASH = "echo a > shared; git stash -q; echo b > shared; git commit -qam b; git stash pop || true"
 
 
-@pytest.mark.parametrize("afterwards", ["true", "git commit -qam blind"])
+@pytest.mark.parametrize("afterwards", tiered(["true", "git commit -qam blind"], quick=1))
 def test_a_conflict_that_the_agent_caused_is_not_delivered(
     worker: Workers, afterwards: str
 ) -> None:
@@ -45,6 +46,7 @@ def test_markers_in_an_example_are_no_conflict(worker: Workers) -> None:
         ("foo", "echo a > shared", "rm shared", "git rm -q shared"),
     ],
 )
+@pytest.mark.full
 def test_a_conflict_stays_known_on_another_machine_until_it_is_resolved(
     worker: Workers, origin: Path, *, attribute: str, ours: str, theirs: str, resolution: str
 ) -> None:
@@ -62,7 +64,11 @@ def test_a_conflict_stays_known_on_another_machine_until_it_is_resolved(
 
 
 @pytest.mark.parametrize(
-    "then", ["true", "git add .; git commit -qm x", "git add .; git commit -qm x; cd ..; git add ."]
+    "then",
+    tiered(
+        ["true", "git add .; git commit -qm x", "git add .; git commit -qm x; cd ..; git add ."],
+        quick=1,
+    ),
 )
 def test_a_generated_repository_lands_as_files(worker: Workers, origin: Path, then: str) -> None:
     member = worker(branch="main")
