@@ -9,10 +9,11 @@ the node that made a claim can report on it. A member with PLAN can correct the 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from itertools import chain
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_PLAN, NS_WORK, OP_CLAIM, OP_RESULT
+from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK, OP_CLAIM, OP_RESULT
 from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append
@@ -244,7 +245,8 @@ def took_s(replica: Replica, task: WorknodeId) -> int | None:
 def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int], Reported]:
     """Return the token and cost usage reported on a task, by reporting node and attempt number."""
     merged: dict[tuple[NodeKey, int], Reported] = {}
-    for hlc, author, value in log(replica, task_id, NS_WORK, USAGE):
+    logs = (log(replica, task_id, ns, USAGE) for ns in (NS_WORK, NS_APPROVAL))
+    for hlc, author, value in chain.from_iterable(logs):
         report = to_json(value)
         if isinstance(report, dict) and type(attempt := report.get("attempt")) is int:
             reported = merged.setdefault((author, attempt), Reported())
@@ -271,14 +273,18 @@ def correction_write(
     return Append(task_id, NS_PLAN, _CORRECTIONS, from_json(value))
 
 
-def report_write(task_id: WorknodeId, attempt: int, report: Mapping[str, object]) -> Append:
+def report_write(
+    task_id: WorknodeId, attempt: int, report: Mapping[str, object], *, as_validator: bool = False
+) -> Append:
     """
     Return the write that appends an attempt's token, cost and time usage to a task.
 
-    The keys of *report* are attribute names of `Reported`; values of None are omitted.
+    The keys of *report* are attribute names of `Reported`; values of None are omitted. A
+    validator may lack WRITE, and then reports in the approval namespace.
     """
     values = {name: value for name, value in report.items() if value is not None}
-    return Append(task_id, NS_WORK, USAGE, from_json({**values, "attempt": attempt}))
+    ns = NS_APPROVAL if as_validator else NS_WORK
+    return Append(task_id, ns, USAGE, from_json({**values, "attempt": attempt}))
 
 
 def total_usage(runs: Iterable[Run]) -> Usage:

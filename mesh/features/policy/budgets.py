@@ -7,8 +7,10 @@ from typing import Final, Literal, TypedDict
 from attrs import asdict
 
 from capability.ids import WorknodeId
+from capability.permissions import WRITE
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
+from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.usage import (
     MICROS_PER_USD,
@@ -243,7 +245,8 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
     }
     key = (context.node.node_key, attempt)
     if reports_of(context.node.replica, task_id).get(key, Reported()).merge(report):
-        await context.submit([report_write(task_id, attempt, report)])
+        as_validator = not permission_filter(context, WRITE)(task_id)
+        await context.submit([report_write(task_id, attempt, report, as_validator=as_validator)])
     replica = context.node.replica
     for spending in _visible_spending(context, task_id):
         if warning := warning_of(replica, spending):

@@ -126,7 +126,7 @@ _RECORD: Final = Operation(
         "--agent` does this for you."
     ),
     answer="`id, short, title, attempt, usage`",
-    needs="WRITE",
+    needs="WRITE or APPROVE",
     errors=(_MISSING, (5, "the attempt did not run on this node"), _DENIED),
     may="work",
     subtree=("node",),

@@ -96,9 +96,12 @@ async def test_a_review_counts_against_the_budget_and_stops_with_it(tmp_path: Pa
         anna = mesh.anna
         _, check = await deliver(anna)
         await anna.do("budget_set", node="/", cost=1.0)
-        await anna.do("claim", REVIEWER, node=check)
-        await anna.do("usage_record", REVIEWER, node=check, cost=1.5)
-        await anna.do("release", REVIEWER, node=check)
+        cleo = await mesh.join("cleo", role="validation")
+        await cleo.do("claim", REVIEWER, node=check)
+        await cleo.do("usage_record", REVIEWER, node=check, cost=1.5)
+        await cleo.do("release", REVIEWER, node=check)
+        await mesh.agree(anna, cleo)
+        assert (await anna.do("show", node=check))["stage"] in {"ready", "waiting"}
         assert await anna.do("ready", REVIEWER, checks=True, runs_agent=True) == []
 
 
