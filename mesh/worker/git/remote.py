@@ -55,8 +55,9 @@ class ChangeRefused(Denied):
 
 def with_general_code(error: MeshError) -> MeshError:
     """Return *error* as a command reports it: scripts know only `unavailable` and `denied`."""
-    general = {Offline: Unavailable, TargetRefused: Denied}.get(type(error))
-    return error if general is None else general(error.message, hint=error.hint)
+    if isinstance(error, Offline):
+        return Unavailable(error.message, hint=error.hint)
+    return Denied(error.message, hint=error.hint) if isinstance(error, TargetRefused) else error
 
 
 class Remote(Protocol):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import time
 from typing import Final
@@ -11,7 +12,7 @@ from attrs import define
 from mesh.core.errors import Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import update_line
-from mesh.worker.git.process import NETWORK_S_MAX, Result
+from mesh.worker.git.process import NETWORK_S_MAX, Result, valid_unicode
 from mesh.worker.git.remote import CredentialsRefused, Offline
 from mesh.worker.git.repository import Repository
 from mesh.worker.shell import mask
@@ -72,12 +73,21 @@ class ServerLink:
             line = f"{update_line(commit, branch, self.known(branch))}\n"
             result = self._run("lfs", "pre-push", self.via, url, stdin=line, timeout_s=LFS_S_MAX)
             if result.code:
-                return result
+                return self._with_file_names(result, commit)
         result = self.push(*options, f"{commit}:refs/heads/{branch}")
         if result.code == 0:
             # Git does this only for the branches that the clone is set to fetch.
             repository.git.run("update-ref", self.tracking(branch), commit)
         return result
+
+    def _with_file_names(self, result: Result, commit: str) -> Result:
+        """Make Git LFS's error fit for an agent: name files instead of hashes, and drop advice."""
+        text = f"{result.output}\n{result.errors}"
+        text = re.sub(r"(?m)^(Locking support detected|\s*\$ git config).*\n", "", text)
+        listed = self.repository.git.run("lfs", "ls-files", "--long", commit).output
+        for digest, path in re.findall(r"(?m)^(\w{64}) [*-] (.+)$", listed):
+            text = text.replace(digest, valid_unicode(path))
+        return Result(result.code, "", text)
 
     def refusal(self, result: Result) -> str | None:
         """Return why the server refused a push, or None if it succeeded. Raises otherwise."""
