@@ -29,6 +29,7 @@ from simulations.scenarios import SCENARIOS, plan_of
 from simulations.shrink import PROGRAM, command_of, fails, invariant_of, shrink
 from simulations.shrink import RUNS_MAX as SHRINKING_MAX
 from simulations.sweep import ClusterMissing, cores, sweep
+from simulations.task_outcomes import NO_REGION
 from simulations.watch import Progress
 
 
@@ -303,13 +304,20 @@ def format_result(result: Result) -> str:
     healed = "did not converge" if took is None else f"converged {took:.1f} s after faults ended"
     size = f"{result.entries:,} log entries, {result.messages:,} messages"
     size += f", {result.bytes / 1e6:.1f} MB sent"
-    head = f"{result.scenario} seed {result.seed}: {healed}; {size}, trace {result.trace_hash[:8]}"
+    head = f"{result.title} seed {result.seed}: {healed}; {size}, trace {result.trace_hash[:8]}"
     lines = [head]
+    if result.skipped_s:
+        lines.append("  in that time, hosts waited to apply entries with future timestamps")
     if result.apart_s:
         most = f"at most {result.apart_longest_s:,} s in a row"
         lines.append(f"  during the workload: replicas diverged for {result.apart_s:,} s, {most}")
     if result.worked:
         lines += _format_work(result)
+    for region, counts in result.tasks.items():
+        outcomes = ", ".join(f"{count} {name}" for name, count in counts.items())
+        lines.append(
+            f"  tasks{'' if region == NO_REGION else f' by agents of {region}'}: {outcomes}"
+        )
     if result.faults:
         faults = ", ".join(f"{count} × {kind}" for kind, count in result.faults.items())
         lines.append(f"  faults: {faults}")

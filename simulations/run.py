@@ -29,6 +29,7 @@ from simulations.overlay import CHOSEN, edges_of
 from simulations.regional_work import WorkSharingLoad
 from simulations.strike import Strike, draw_schedule
 from simulations.strike_syntax import StrikeContext, parse_strikes
+from simulations.task_outcomes import task_outcomes
 from simulations.watch import Violation
 from simulations.workload import Load, Workload
 from simulations.world import ALL_PAIRS_MAX, SECOND_US, Livelock, World
@@ -48,6 +49,7 @@ FLUSH_S: Final = 12.0
 AHEAD_S_MAX: Final = 12 * 3600.0
 #: How much of that wait is simulated message by message; the rest is skipped.
 AWAKE_S_MAX: Final = 120.0
+_TITLE_KINDS_MAX: Final = 4
 
 
 @frozen
@@ -115,6 +117,29 @@ class Result:
     #: The greatest number of starts of any one task.
     begun_most: int = 0
     lost_claims: int = 0
+    #: Completed tasks, duplicates and takeovers by region; see `simulations.task_outcomes`.
+    tasks: dict[str, dict[str, int]] = field(factory=dict)
+    #: The part of `converged_after_s` that was skipped while waiting for future timestamps.
+    skipped_s: float = 0.0
+
+    @property
+    def title(self) -> str:
+        """The scenario, and the kinds of fault that took effect, the most frequent first."""
+        kinds_ = sorted(self.faults, key=lambda kind: -self.faults[kind])
+        named = ", ".join(kinds_[:_TITLE_KINDS_MAX])
+        if len(kinds_) > _TITLE_KINDS_MAX:
+            named += f" and {len(kinds_) - _TITLE_KINDS_MAX} more"
+        if not named:
+            return self.scenario if self.scenario == "calm" else f"{self.scenario} (no faults)"
+        return named if self.scenario == "calm" else f"{self.scenario} ({named})"
+
+
+@frozen
+class Recovery:
+    """The time from healing until all hosts had one state, of which *skipped_s* was skipped."""
+
+    took_s: float
+    skipped_s: float = 0.0
 
 
 def strikes_of(plan: Plan) -> tuple[Strike, ...]:
@@ -164,7 +189,7 @@ def simulate(
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
-    if plan.load.agents or plan.load.regional_agents:
+    if _has_agents(plan):
         world.beat_ms = BEAT_MS
     checkers = [make(world) for make in CHECKERS.values()]
     coverage = Coverage(checkers)
@@ -174,13 +199,13 @@ def simulate(
     chosen = range(len(strikes)) if plan.only is None else plan.only
     divergence = Divergence(world)
     violations: list[str] = []
-    converged: float | None = None
+    recovery = None
     try:
         _settle(world, plan)
         divergence.begin()
         _run_with_faults(world, plan, [strikes[at] for at in chosen])
         divergence.end()
-        converged = recover(world)
+        recovery = recover(world)
         _require_fault_effect(world, len(chosen))
     except (Violation, Livelock) as error:
         violations.append(str(error))
@@ -194,7 +219,9 @@ def simulate(
         seed=plan.seed,
         trace_hash=world.trace.hexdigest(),
         violations=tuple(violations),
-        converged_after_s=converged,
+        converged_after_s=recovery.took_s if recovery else None,
+        skipped_s=recovery.skipped_s if recovery else 0.0,
+        tasks=task_outcomes(world) if recovery and _has_agents(plan) else {},
         messages=world.network.messages,
         bytes=world.network.octets,
         faults=dict(sorted(world.watch.faults.items())),
@@ -210,6 +237,10 @@ def simulate(
         marks=next(dict(checker.high_water) for checker in checkers if isinstance(checker, Bounds)),
         **_work_metrics(world),
     )
+
+
+def _has_agents(plan: Plan) -> bool:
+    return bool(plan.load.agents or plan.load.regional_agents)
 
 
 def _work_metrics(world: World) -> dict[str, Any]:
@@ -262,12 +293,11 @@ def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> Non
     workload.stop()
 
 
-def recover(world: World) -> float:
+def recover(world: World) -> Recovery:
     """
     Remove all injected faults, and require that the simulated hosts converge and stay converged.
 
-    Returns:
-        The time to converge, in simulated seconds.
+    Hosts with equal logs still differ while an entry is parked, so that time counts too.
 
     Raises:
         Violation: The hosts did not converge, or a checker's final check failed.
@@ -280,8 +310,7 @@ def recover(world: World) -> float:
             "all",
             f"the hosts had not converged {CONVERGE_S:g} s after the faults ended",
         )
-    took_s = world.now_s - healed_s
-    world.run(until_s=world.now_s + FLUSH_S)
+    equal_s = _run_noting_parked(world, FLUSH_S, world.now_s)
     ahead_s = _ahead_s(world)
     if ahead_s > AHEAD_S_MAX:
         raise Violation(
@@ -289,8 +318,9 @@ def recover(world: World) -> float:
             "all",
             f"log timestamps are {ahead_s:.0f} s in the future, too far to wait for",
         )
-    world.run(until_s=world.now_s + min(ahead_s, AWAKE_S_MAX))
-    world.sleep(max(0.0, ahead_s - AWAKE_S_MAX))
+    equal_s = _run_noting_parked(world, min(ahead_s, AWAKE_S_MAX), equal_s)
+    is_parked, skipped_s = _has_parked(world), max(0.0, ahead_s - AWAKE_S_MAX)
+    world.sleep(skipped_s)
     if not world.run_until(
         lambda: is_settled(world) and not _has_parked(world), within_s=CONVERGE_S
     ):
@@ -298,7 +328,19 @@ def recover(world: World) -> float:
             "convergence", "all", "the hosts did not converge after flushing their buffered writes"
         )
     world.watch.quiesced()
-    return took_s
+    if is_parked:
+        return Recovery(world.now_s + skipped_s - healed_s, skipped_s)
+    return Recovery(equal_s - healed_s)
+
+
+def _run_noting_parked(world: World, for_s: float, equal_s: float) -> float:
+    """Simulate *for_s*; return when the last parked entry was applied, or else *equal_s*."""
+    end_s = world.now_s + for_s
+    while world.now_s < end_s - 1e-6:
+        was_parked = _has_parked(world)
+        world.run(until_s=min(end_s, world.now_s + 0.5))
+        equal_s = world.now_s if was_parked else equal_s
+    return equal_s
 
 
 def _require_fault_effect(world: World, strikes: int) -> None:

@@ -175,6 +175,11 @@ def _zombies(hosts: int, minutes: float) -> Strikes:
     return tuple(strikes)
 
 
+def _final_split(hosts: int, minutes: float) -> Strikes:
+    """Schedule a partition that lasts until the workload ends, so that healing is measured."""
+    return (Strike(*_span(minutes, 0.4, 1.0), "halves", _first(hosts, 0.5)),)
+
+
 def _repeated_splits(hosts: int, minutes: float) -> Strikes:
     """Schedule three partitions of the hosts into halves, each longer than the last."""
     side = _first(hosts, 0.5)
@@ -216,6 +221,15 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     ),
     "calm": Scenario(
         "no faults; measures the cost of the workload alone", strikes=lambda _hosts, _minutes: ()
+    ),
+    "partition": Scenario(
+        "four hosts with agents are split in two; answers in seconds",
+        nodes=4,
+        minutes=6.0,
+        strikes=_final_split,
+        latency="wan",
+        regions=("eu", "us-east"),
+        load=_AGENTS,
     ),
     "split_brain": Scenario(
         "the mesh is partitioned into two halves", strikes=_one_long_fault("halves", 0.5)

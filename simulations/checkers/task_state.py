@@ -195,9 +195,11 @@ class Reopened(_TaskChecker):
         if before is None or not before.result or not before.steps.keys() <= now.steps.keys():
             return
         added, done = now.steps.keys() - before.steps.keys(), now.successes()
+        # A reopening takes effect once both it and the result that it cites have arrived.
         cites_result = any(
-            rules.is_status_change(now.steps[global_id]) and now.cites[global_id] & done
-            for global_id in added
+            rules.is_status_change(step)
+            and now.cites[global_id] & (done if global_id in added else done & added)
+            for global_id, step in now.steps.items()
         )
         what = f"completed task {node.hex()[:8]} became {now.status} without being reopened"
         self.require(host, what, that=bool(now.result) or cites_result)

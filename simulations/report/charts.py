@@ -214,7 +214,12 @@ def divergence(data: ReportData) -> str:
     axes.step(times, samples["states"], where="post", color=BLUE, lw=1.4, label="distinct states")
     if data["result"]["healed_s"] is not None:
         healed = data["result"]["healed_s"] / unit_s
-        axes.axvline(healed, color=DOWN_COLOUR, lw=1, ls=":", label="all faults ended")
+        axes.axvline(healed, color=DOWN_COLOUR, lw=1, ls=":", label="workload and faults ended")
+        if (took_s := data["result"]["converged_after_s"]) is not None:
+            skipped_s, label = data["result"]["skipped_s"], f"converged {took_s:,.1f} s later"
+            label += f"\n({skipped_s:,.0f} s of waiting not drawn)" if skipped_s else ""
+            at = healed + (took_s - skipped_s) / unit_s
+            axes.axvline(at, color=GREEN, lw=1, ls="--", label=label, clip_on=False)
     axes.set_ylim(bottom=0)
     axes.yaxis.set_major_locator(MaxNLocator(integer=True))
     axes.legend(loc="upper left", bbox_to_anchor=(1.0, 1.0), fontsize=7, frameon=False)

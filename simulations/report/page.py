@@ -8,6 +8,7 @@ from statistics import median
 from typing import Any, Final
 
 from simulations.report import charts
+from simulations.task_outcomes import COLUMNS
 
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem;
@@ -32,6 +33,10 @@ _STATES: Final = (
     "Hosts with the same log entries may still differ in state: an entry with a future timestamp "
     "is not applied until that time.</p>"
 )
+_TASKS: Final = (
+    '<p class="note">A duplicate is a finished run whose result lost to another. A takeover is a '
+    "claim that replaced another agent's.</p>"
+)
 
 ReportData = dict[str, Any]
 
@@ -43,7 +48,7 @@ def page(run: ReportData, total: ReportData, machine: ReportData) -> str:
         parts += _all(total)
     parts.append(_machine(machine))
     body = "\n".join(parts)
-    title = html.escape(f"{run['result']['scenario']}, seed {run['result']['seed']}")
+    title = html.escape(f"{run['title']}, seed {run['result']['seed']}")
     return (
         '<!DOCTYPE html>\n<html lang="en"><head><meta charset="utf-8">'
         f"<title>Simulation: {title}</title><style>{_STYLE}</style></head>\n"
@@ -68,14 +73,14 @@ def _head(run: ReportData, total: ReportData) -> str:
         ("virtual time", f"{result['virtual_s'] / 60:.1f} minutes"),
         ("log entries written", f"{result['entries']:,}"),
         ("replicas diverged during the workload", _divergence(result)),
-        ("converged after all faults ended", healed),
+        ("converged after the workload and faults ended", healed),
         ("messages, bytes", f"{result['messages']:,}, {result['bytes'] / 1e6:.2f} MB"),
         ("sent by one host: messages", _spread([item["messages"] for item in run["sent"]], 1, "")),
         ("sent by one host: bytes", _spread([item["bytes"] for item in run["sent"]], 1000, " kB")),
         ("log entries sent, including repeats", _carried(run)),
         ("hash of all inputs (equal in identical runs)", result["trace_hash"]),
     ]
-    name = html.escape(str(result["scenario"]))
+    name = html.escape(run["title"])
     return (
         f"<h1>{name}, seed {result['seed']}</h1>\n"
         f"<p>To reproduce: <code>{html.escape(run['command'])}</code></p>\n{verdict}\n"
@@ -116,6 +121,7 @@ def _run(run: ReportData) -> list[str]:
     ]
     marks = [(charts.queue_label(name), f"{depth:,}") for name, depth in run["high_water"].items()]
     return [
+        *_tasks(run["result"]),
         *_work(run["result"]),
         "<h2>Faults</h2>",
         charts.strikes(run),
@@ -133,6 +139,16 @@ def _run(run: ReportData) -> list[str]:
         charts.queues(run),
         _table(marks, head=("queue", "maximum over all hosts")),
     ]
+
+
+def _tasks(result: ReportData) -> list[str]:
+    if not result["tasks"]:
+        return []
+    rows = [
+        (region, *(f"{counts[name]:,}" for name in COLUMNS))
+        for region, counts in result["tasks"].items()
+    ]
+    return ["<h2>Tasks</h2>", _table(rows, head=("agents of", *COLUMNS)), _TASKS]
 
 
 def _work(result: ReportData) -> list[str]:

@@ -27,6 +27,7 @@ def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
     return {
+        "title": result.title,
         "command": command_of(plan),
         "result": as_data(result),
         "hosts": [host.name for host in hosts],
