@@ -34,7 +34,7 @@ STALLED_MS: Final = 3 * 3_600_000
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
     "question": ("waiting for an answer", "mesh answer {task} TEXT"),
-    "review": ("waiting for a review", "mesh diff {task}, then mesh review {task} --approve"),
+    "review": ("waiting for a review", "see mesh review {task}, then add --approve or --reject"),
     "held": ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
     "failed": ("failed", "see mesh show {task}; to try again: mesh redrive {task}"),

@@ -6,11 +6,12 @@ import os
 from pathlib import Path
 
 import pytest
+from attrs import evolve
 
 from cli import overview
 from cli.output import health, memory, queries, shortcuts, worknodes
 from cli.worker.unlanded import _lines
-from mesh.features.monitoring import shared_channels
+from mesh.features.monitoring import monitor, shared_channels
 from mesh.features.monitoring.alerts import Alerts
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.reporting import paused_workers
@@ -140,6 +141,22 @@ async def test_a_paused_worker_is_seen_elsewhere_at_one_entry_per_change(tmp_pat
         await assert_said(ben, task, "on anna has paused: no quota 1", "login or quota")
         assert await entries_after("") == 1
         assert await problems(ben, "workers") == []
+
+
+async def test_monitors_publish_a_pause_and_alert_on_another_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    quick = [evolve(check, every_s=0.1) for check in CHECKS if check.name == "workers"]
+    monkeypatch.setattr(monitor, "CHECKS", quick)
+    alerts = tmp_path / "alerts"
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        Registration(anna.node.home.path, identity(os.getpid())).write("no quota")
+        mesh.nursery.start_soon(
+            monitor.run_monitor, ben.node, lambda: {"alerts": [f"file:{alerts}"]}
+        )
+        mesh.nursery.start_soon(monitor.run_monitor, anna.node, dict)
+        await until(lambda: alerts.exists() and "on anna has paused" in alerts.read_text())
 
 
 async def test_an_exhausted_budget_is_seen_by_a_node_that_offers_nothing(tmp_path: Path) -> None:
