@@ -127,7 +127,7 @@ class Bubblewrap(Sandbox):
         found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
-            self._copy_settings(private)
+            login.copy_settings(private)
             for name in (*login.settings, *login.credentials):
                 if (source := login.source(name)).is_dir():
                     found.append(Mount(home / name, "read", source))

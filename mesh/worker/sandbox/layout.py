@@ -81,10 +81,13 @@ class Layout:
 
         In a linked worktree they contain no hooks and no configuration.
         """
-        names = ("objects", "refs/heads", "logs/refs/heads")
-        below = "mesh" if self.branch_prefix else ""
-        folders = [self.common / name / (below if "refs" in name else "") for name in names]
-        return [self.directory, *filter(Path.is_dir, folders)]
+        names = ["objects", "lfs"]
+        if self.branch_prefix:
+            names += ["refs/heads/mesh", "logs/refs/heads/mesh"]
+        elif _line(self.directory / "HEAD").startswith("ref:"):
+            names += ["refs/heads", "logs/refs/heads"]
+        names += ["reftable"]
+        return [self.directory, *filter(Path.is_dir, (self.common / name for name in names))]
 
     def protected(self) -> list[Path]:
         """Return what must stay read-only, although it may lie inside `for_commits`."""

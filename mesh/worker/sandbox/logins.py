@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -53,6 +56,18 @@ class Login:
         if (moved := os.environ.get(variable)) and name.startswith(folder):
             return Path(moved) / name.removeprefix(f"{folder}/")
         return Path.home() / name
+
+    def copy_settings(self, home: Path) -> None:
+        """Copy the agent's settings files into its private *home*."""
+        for name in self.settings:
+            if self.source(name).is_file():
+                (home / name).parent.mkdir(parents=True, exist_ok=True)
+                shutil.copyfile(self.source(name), home / name)
+        for name, keys in self.excerpts:
+            with suppress(OSError, ValueError, TypeError):
+                document = json.loads(self.source(name).read_bytes())
+                excerpt = {key: document[key] for key in keys if key in document}
+                (home / name).write_text(json.dumps(excerpt))
 
 
 def _below(folder: str, names: str) -> tuple[str, ...]:

@@ -63,7 +63,7 @@ def installations(search_path: str, home: Path) -> list[Path]:
     seen: set[Path] = set()
     while pending:
         folder = Path(os.path.normpath(pending.pop()))
-        if folder not in seen and not _is_system(folder) and not home.is_relative_to(folder):
+        if folder not in seen and not is_system(folder) and not home.is_relative_to(folder):
             seen.add(folder)
             with suppress(OSError):
                 found.update(_installation(folder))
@@ -71,7 +71,7 @@ def installations(search_path: str, home: Path) -> list[Path]:
     if home / ".cargo/bin" in found:
         found.add(home / ".rustup")
     found -= {home / ".local/share", *(home / name for name in _SIBLINGS), home, *home.parents}
-    kept = {path for path in found if os.path.exists(path) and not _is_system(path)}  # noqa: PTH110
+    kept = {path for path in found if os.path.exists(path) and not is_system(path)}  # noqa: PTH110
     return sorted(path for path in kept if kept.isdisjoint(path.parents))
 
 
@@ -89,5 +89,5 @@ def _linked_folders(folder: Path) -> list[Path]:
     return [folder.resolve(), *((folder.resolve() / link.readlink()).parent for link in links)]
 
 
-def _is_system(path: Path) -> bool:
+def is_system(path: Path) -> bool:
     return any(path.is_relative_to(folder) for folder in SYSTEM)

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import os
-import shutil
 import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,6 +17,7 @@ from mesh.storage.home import Home
 from mesh.worker.confinement import Cell, Confinement, Seat
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.mounts import is_system
 from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.proxy import Proxy
 from mesh.worker.sandbox.relay import Relay
@@ -149,21 +148,6 @@ class Sandbox(Confinement, ABC):
     def _environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         return {**self.policy.environment(full, is_agent=room.seat is not None), INSIDE: "1"}
 
-    def _copy_settings(self, home: Path) -> None:
-        """Copy the agent's settings files into its private *home*."""
-        login = self.policy.login
-        for name in login.settings:
-            if login.source(name).is_file():
-                (home / name).parent.mkdir(parents=True, exist_ok=True)
-                shutil.copy(login.source(name), home / name)
-        for name, keys in login.excerpts:
-            try:
-                document = json.loads(login.source(name).read_bytes())
-                excerpt = {key: document[key] for key in keys if key in document}
-            except (OSError, ValueError, TypeError):
-                continue
-            (home / name).write_text(json.dumps(excerpt))
-
 
 def _is_plumbing(arguments: Sequence[str]) -> bool:
     name = subcommand(arguments)
@@ -181,4 +165,4 @@ def scripts(argv: Sequence[str], room: Room) -> list[Path]:
     named = (Path(word) for word in words if word.startswith("/") and os.path.isfile(word))  # noqa: PTH113
     outside = (path for path in named if not path.is_relative_to(room.top))
     both = (file for path in outside for file in (path, path.resolve()))
-    return [file for file in both if not file.is_relative_to(room.top)]
+    return [file for file in both if not (file.is_relative_to(room.top) or is_system(file))]

@@ -11,6 +11,7 @@ from attrs import define, frozen
 
 from mesh.core.errors import Precondition
 from mesh.worker.confinement import Cell
+from mesh.worker.git.process import Git
 from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts
 
@@ -50,11 +51,30 @@ class Wrapper(Sandbox):
 
     def _furnish(self, room: Room) -> Cell:
         room.proxy.relay.listen(room.files / "mesh" / "proxy.sock", room.proxy.handle)
+        if room.layout is not None and room.layout.is_linked:
+            # An existing file can be made read-only.
+            (room.layout.directory / "config.worktree").touch()
+            room.resources.callback(_remove_links, room.layout.directory)
         return _Cell(self, room)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         places = {"MESH_HOME": room.files / "mesh", "XDG_CACHE_HOME": room.cache()}
-        return {**self._environment(room, full), **{k: str(path) for k, path in places.items()}}
+        # The user's git configuration is hidden, since it may hold credentials.
+        identity = {
+            f"GIT_{role}_{key.upper()}": value
+            for key in ("name", "email")
+            if (value := Git(self.top).run("config", f"user.{key}").output.strip())
+            for role in ("AUTHOR", "COMMITTER")
+        }
+        variables = {**identity, **self._environment(room, full)}
+        return {**variables, **{name: str(path) for name, path in places.items()}}
+
+
+def _remove_links(directory: Path) -> None:
+    """Delete links and pipes from a worktree's git directory, where the worker keeps files too."""
+    for path in list(directory.rglob("*")):
+        if path.is_symlink() or path.is_fifo():
+            path.unlink()
 
 
 @frozen

@@ -14,6 +14,7 @@ import pytest
 from mesh.core.errors import Unavailable
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import identity, inspect_process, is_running
+from tests.cli.machine import ROOT
 from tests.mesh.worker.sandbox.site import MARKS
 from tests.mesh.worker.sandbox.test_authority import FETCH
 
@@ -143,3 +144,21 @@ def test_a_spawned_process_can_have_the_strict_policy(site):
     assert "secret" not in log and log.count("confined command cannot") == 1, log
     assert (site.clone / "seen").read_text() == "yes\n"
     assert site.machine.ok("stop", "sh")["status"] == "stopped"
+
+
+def test_the_guides_wrapper_confines_and_the_task_lands(site):
+    (site.home / "private").write_text("secret")
+    guide = (ROOT / "docs/guides/sandbox.md").read_text()
+    wrapper = site.folder / "confine"
+    wrapper.write_text("#!/bin/sh" + guide.partition("#!/bin/sh")[2].partition("```")[0])
+    wrapper.chmod(0o755)
+    site.start_node()
+    task = site.task("Greet")
+    confined = f'test ! -e {site.home}/private && test -z "$OTHER"'
+    command = f"""set -e; {confined}; echo hi > hi; git add hi; git commit -m hi
+        mesh comment $MESH_TASK_ID Hello; if mesh invite; then exit 1; fi
+        if git config planted.key 1; then exit 1; fi"""
+    options = ("--wrap", str(wrapper), "--land", "main", "--check", confined)
+    run = site.work(*options, "--", "sh", "-c", command, OTHER="secret")
+    assert site.machine.ok("show", task)["stage"] == "done", (run.stdout, run.stderr)
+    assert site.sh("git show main:hi", site.origin) == "hi"
