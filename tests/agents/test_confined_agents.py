@@ -30,16 +30,18 @@ def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent):
         HOME=str(sandbox.home),
     )
     sandbox.machine.ok("setup", agent, "--mcp", cwd=repository)
+    programs.trust(agent, sandbox.home, repository)
     sandbox.model.script = [
         programs.shell(
-            agent, f"cat {private} > hi || echo hi > hi; git add hi; git commit -m greet"
+            agent, f"sh -c 'cat {private}' > hi || echo hi > hi; git add hi; git commit -m greet"
         ),
         programs.shell(agent, f"mesh comment {task} 'From the shell'; mesh invite --role root"),
         programs.mesh_tool(agent, "update", id=task, note="From a tool"),
         Text("I have added it."),
         Text("DONE: Added hi."),
     ]
-    run = sandbox.work(agent, "--sandbox", "--land", "main", "--check", "grep hi hi")
+    allowed = ("--", "--allowed-tools", "mcp_mesh_update") if agent == "gemini" else ()
+    run = sandbox.work(agent, "--sandbox", "--land", "main", "--check", "grep hi hi", *allowed)
     shown = sandbox.show()
     assert shown["stage"] == "done", run
     comments = [comment["text"] for comment in shown["fields"]["comments"]]

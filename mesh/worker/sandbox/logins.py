@@ -96,7 +96,8 @@ LOGINS: Final = {
         ),
         ("GEMINI_*", "GOOGLE_API_KEY", "GOOGLE_GEMINI_*", "GOOGLE_GENAI_*", "GOOGLE_CLOUD_PROJECT"),
         (".gemini/oauth_creds.json",),
-        _below(".gemini", "settings.json google_accounts.json GEMINI.md .env commands skills"),
+        _below(".gemini", "settings.json trustedFolders.json google_accounts.json GEMINI.md .env")
+        + _below(".gemini", "commands skills"),
     ),
     "opencode": Login(
         (
