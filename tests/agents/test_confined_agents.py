@@ -16,7 +16,8 @@ __all__ = ["pytestmark", "sandbox"]
 
 
 @pytest.mark.parametrize("agent", PROFILES)
-def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent):
+def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent, monkeypatch):
+    monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", 240)
     repository, task, private = sandbox.repository, sandbox.task, sandbox.home / "private"
     private.write_text("secret")
     sh(

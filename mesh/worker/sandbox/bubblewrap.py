@@ -6,9 +6,9 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
-from functools import partial
+from functools import lru_cache, partial
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -18,7 +18,6 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
-from mesh.worker.git.process import Git
 from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings
 from mesh.worker.sandbox.hosts import Host
@@ -28,6 +27,7 @@ from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts, subcommand
 
 #: The proxy's port in a cell. Tests and development servers are unlikely to want it.
 _PROXY_PORT: Final = 18_631
+_WORKTREES_KEPT: Final = 64
 _LISTENERS_MAX: Final = 256
 #: The addresses at which a cell listens, each with the local server to which it leads, if any.
 _Ports = Mapping[tuple[str, int | None], Host | None]
@@ -56,6 +56,10 @@ class Bubblewrap(Sandbox):
 
     program: str
     _base: list[Mount] = field(init=False)
+    #: Git's settings by worktree.
+    _settings: Callable[[Path], list[tuple[str, str]]] = field(
+        factory=lambda: lru_cache(_WORKTREES_KEPT)(git_settings), init=False
+    )
     _views: list[GitView] = field(factory=list, init=False)
 
     briefing = (
@@ -123,7 +127,7 @@ class Bubblewrap(Sandbox):
         home, private, login = Path.home(), room.files / "home", self.policy.login
         private.mkdir()
         # The command could have replaced a path in its folder with a link to anywhere.
-        found = [mount for mount in self._base if not mount.path.is_relative_to(room.top)]
+        found = [mount for mount in self._base if not f"{mount.path}/".startswith(f"{room.top}/")]
         found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
@@ -134,12 +138,13 @@ class Bubblewrap(Sandbox):
                 elif name in login.credentials and source.is_file():
                     found.append(Mount(home / name, "write", source))
         # At the real home's path, so that the key is hidden even inside a folder that is shown.
-        found.append(Mount(self.home.path, "write", room.files / "mesh"))
+        if self.home.path.is_dir():
+            found.append(Mount(self.home.path, "write", room.files / "mesh"))
         return found
 
     def _git_mounts(self, room: Room, layout: Layout) -> list[Mount]:
         view = GitView(layout, room.files / "git")
-        settings = git_settings(Git(layout.top))
+        settings = self._settings(layout.top)
         found = view.create(config_text(settings))
         self._views.append(view)
         room.resources.callback(view.take_back)

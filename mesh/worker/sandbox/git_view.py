@@ -47,13 +47,15 @@ _SETTINGS: Final = re.compile(
 )
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]*@")
 _LOOSE: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{38}|[0-9a-f]{62})")
+_LARGE: Final = re.compile(r"lfs/objects/(\w\w)/(\w\w)/\1\2[0-9a-f]{60}")
 _CHUNK_BYTES: Final = 256 * 1024
 _TEXT_BYTES_MAX: Final = 64 * 1024 * 1024
 
 
-def git_settings(git: Git) -> list[tuple[str, str]]:
+def git_settings(folder: Path) -> list[tuple[str, str]]:
     """Return the clone's settings, system and global ones included, that hold no credentials."""
-    entries = (entry.partition("\n") for entry in git.run("config", "-z", "-l").output.split("\0"))
+    listed = Git(folder).run("config", "-z", "-l").output
+    entries = (entry.partition("\n") for entry in listed.split("\0"))
     return [
         (key, _URL_LOGIN.sub("", value) if has_value else "true")
         for key, has_value, value in entries
@@ -114,9 +116,11 @@ class GitView:
         return [
             Mount(layout.directory, "write", path),
             Mount(_OBJECTS, source=layout.common / "objects"),
+            # Git LFS looks next to borrowed objects for content to borrow.
+            Mount(_OBJECTS.with_name("lfs") / "objects", source=layout.common / "lfs/objects"),
             *map(Mount, layout.borrowed_objects()),
             *map(Mount, layout.pointers()[:1]),
-            *layout.stores(),
+            *layout.submodules(),
         ]
 
     def _copy_references(self) -> None:
@@ -124,7 +128,10 @@ class GitView:
         references = {name: commit for commit, _, name in (line.partition(" ") for line in lines)}
         references.pop("refs/stash", None)
         detached = references.pop("HEAD", "")
-        self._own_branch = self._git.run("symbolic-ref", "-q", "HEAD").output.strip()
+        head = os.fsdecode((self.layout.directory / "HEAD").read_bytes())
+        if head.startswith("ref: refs/heads/.invalid"):  # The clone uses reftable.
+            head = "ref: " + self._git.run("symbolic-ref", "-q", "HEAD").output
+        self._own_branch = head.partition("ref: ")[2].strip()
         self._head = f"ref: {self._own_branch}" if self._own_branch else detached
         self._branches = {name: references[name] for name in filter(self._is_own, references)}
         packed = "".join(f"{commit} {name}\n" for name, commit in references.items())
@@ -197,13 +204,16 @@ class GitView:
         self._branches[name] = commit
 
     def _import_objects(self) -> None:
-        for name in _files(self.path, "objects").keys() - self._imported:
+        found = {*_files(self.path, "objects"), *_files(self.path, "lfs/objects")}
+        for name in found - self._imported:
             inner, target = "/".join(name.parts[1:]), self.layout.common / name
             with _opened(self.path, name) as file:
                 if file is None or target.exists():
                     continue
                 if _LOOSE.fullmatch(inner):
                     _import_loose(file, target)
+                elif _LARGE.fullmatch(str(name)):
+                    _import_large(file, target)
                 elif re.fullmatch(r"pack/pack-\w+\.pack", inner):
                     command = (GIT, f"--git-dir={self.layout.common}", "index-pack", "--stdin")
                     subprocess.run(command, stdin=file, capture_output=True, check=False)  # noqa: S603
@@ -268,6 +278,17 @@ def _replacing(target: Path, mode: int = 0o644) -> Iterator[BinaryIO]:
         Path(name).replace(target)
     finally:
         Path(name).unlink(missing_ok=True)
+
+
+def _import_large(file: BinaryIO, target: Path) -> None:
+    """Copy a Git LFS object into the clone, unless its content does not have its name's hash."""
+    digest = hashlib.sha256()
+    with suppress(ValueError), _replacing(target) as copy:
+        while data := file.read(_CHUNK_BYTES):
+            digest.update(data)
+            copy.write(data)
+        if digest.hexdigest() != target.name:
+            raise ValueError
 
 
 def _import_loose(file: BinaryIO, target: Path) -> None:

@@ -61,19 +61,14 @@ class Layout:
         lines = _line(self.common / "objects/info/alternates").splitlines()
         return [Path(line) for line in lines if line.startswith("/") and Path(line).is_dir()]
 
-    def stores(self) -> list[Mount]:
-        """Return the mounts for submodules and for Git LFS, which are too large to copy."""
-        modules, large = self.directory / "modules", self.common / "lfs" / "objects"
+    def submodules(self) -> list[Mount]:
+        """Return the mount for the submodules' git directories, which are too large to copy."""
+        modules = self.directory / "modules"
         if not self.is_users and (self.top / ".gitmodules").exists():
             modules.mkdir(exist_ok=True)
-        if large.parent.is_dir():
-            large.mkdir(exist_ok=True)
-        mounts = (
-            # The user's own git obeys the configuration of the submodules in the user's checkout.
-            Mount(modules, "read" if self.is_users else "write", modules),
-            Mount(self.directory / "lfs" / "objects", "write", large),
-        )
-        return [mount for mount in mounts if mount.source and mount.source.is_dir()]
+        # The user's own git obeys the configuration of the submodules in the user's checkout.
+        mount = Mount(modules, "read" if self.is_users else "write", modules)
+        return [mount] if modules.is_dir() else []
 
     def for_commits(self) -> list[Path]:
         """

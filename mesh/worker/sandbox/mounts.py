@@ -26,11 +26,15 @@ _PACKAGES: Final = ("capability", "cli", "crdt", "mesh", "simulations", "worknod
 
 def in_order(mounts: Iterable[Mount]) -> list[Mount]:
     """Order *mounts* from the outside in, without those that show what is visible anyway."""
-    placed: dict[Path, Mount] = {}
+    # By text, since comparing paths took a third of a cell's time.
+    placed: dict[str, Mount] = {}
     for mount in sorted(mounts, key=lambda mount: len(mount.path.parts)):
-        outer = next(filter(None, map(placed.get, mount.path.parents)), None)
-        if outer is None or outer != Mount(outer.path) or mount != Mount(mount.path):
-            placed[mount.path] = mount
+        outer = path = str(mount.path)
+        while (outer := outer.rpartition("/")[0]) and outer not in placed:
+            pass
+        both = (mount, placed[outer]) if outer else ()
+        if not both or any(m.access != "read" or m.source is not None for m in both):
+            placed[path] = mount
     return list(placed.values())
 
 

@@ -86,4 +86,9 @@ def _path(key: str, value: str, top: Path) -> Path:
             f"the git setting {key} has {value!r:.200}, but {path} does not exist",
             hint=f"create it, or correct the setting: git config --show-origin --get-all {key}",
         )
+    if Path.home().resolve().is_relative_to(path.resolve()):
+        raise UsageError(
+            f"the git setting {key} has {value!r:.200}, which contains your whole home",
+            hint="name the files and folders that the commands need",
+        )
     return path

@@ -95,6 +95,8 @@ class Sandbox(Confinement, ABC):
 
     def close(self) -> None:
         self._watchdog.close()
+        # A service manager stops the watchdog together with the worker.
+        delete_folder(self._files)
 
     @abstractmethod
     def _furnish(self, room: Room) -> Cell: ...
@@ -114,7 +116,9 @@ class Sandbox(Confinement, ABC):
         self, folder: Path, arguments: Sequence[str], *, is_nested: bool = False
     ) -> AbstractContextManager[Cell]:
         # In a damaged worktree git fails by itself, and must not see an enclosing repository.
-        if (_is_plumbing(arguments) and not is_nested) or not os.path.lexists(folder / ".git"):
+        if (_is_plumbing(folder, arguments) and not is_nested) or not os.path.lexists(
+            folder / ".git"
+        ):
             return nullcontext(Cell())
         return self._cell(folder, None, arguments)
 
@@ -149,8 +153,11 @@ class Sandbox(Confinement, ABC):
         return {**self.policy.environment(full, is_agent=room.seat is not None), INSIDE: "1"}
 
 
-def _is_plumbing(arguments: Sequence[str]) -> bool:
+def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
     name = subcommand(arguments)
+    if tuple(arguments) == ("rebase", "--quit") and (layout := Layout.of(folder)):
+        # Every attempt ends with this, and a cell costs ten times as much as git does.
+        return not any(layout.directory.glob("rebase-*"))
     return name in _PLUMBING or (name == "diff-index" and "--cached" in arguments)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -167,3 +168,14 @@ def test_the_worker_can_tell_which_commits_the_command_made(site):
     worktree = Worktree(Repository.open(site.clone), site.worktree())
     run(site.confine(), f"{COMMIT}; git commit -q --allow-empty -m more", worktree.folder)
     assert worktree.commits_made() == set(site.sh("git rev-list -2 HEAD", worktree.folder).split())
+
+
+def test_files_in_git_lfs_pass_through(site):
+    if shutil.which("git-lfs") is None:
+        pytest.skip("needs git-lfs")
+    site.sh("git lfs install --local; git lfs track '*.bin'; echo old > old.bin")
+    site.sh("git add .; git commit -qm lfs")
+    worktree = site.worktree()
+    script = "rm old.bin; git checkout -q old.bin; cp old.bin a.bin; echo new >> a.bin; git add ."
+    run(site.confine(), f"{script}; git commit -qm large", worktree)
+    assert site.sh("git show mesh/aaaabbbb-task:a.bin | git lfs smudge") == "old\nnew"
