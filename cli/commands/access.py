@@ -26,7 +26,13 @@ _AUDIT_S_MAX: Final = 600.0
 
 @handwritten("revoke")
 def revoke(app: App, operation: Operation, args: dict[str, Any]) -> int:
-    return run_confirmed(app, operation, args, preview=access.revoke_preview, done=access.revoke)
+    def offer_pause(preview: dict[str, Any]) -> None:
+        if preview.get("tasks") and not args.get("pause"):
+            args["pause"] = _confirm("pause these open tasks too?")
+
+    return run_confirmed(
+        app, operation, args, preview=access.revoke_preview, done=access.revoke, ask=offer_pause
+    )
 
 
 @handwritten("recover")
@@ -52,13 +58,15 @@ def run_confirmed(
     preview: Callable[[dict[str, Any]], str],
     done: Callable[[dict[str, Any]], str],
     then: Callable[[], None] | None = None,
+    ask: Callable[[dict[str, Any]], None] | None = None,
     timeout_s: float | None = None,
 ) -> int:
     """
     Show what *operation* would do, and run it once the user confirms or has passed --yes.
 
     *preview* renders the dry run and *done* the result. *then* is called after the operation,
-    before its result is printed.
+    before its result is printed. *ask* gets the dry run's result after the user has confirmed, and
+    may change *args*.
     """
     if args.get("dry_run"):
         data = app.call(operation.name, args)
@@ -76,6 +84,8 @@ def run_confirmed(
             raise LocalError(
                 "nothing was done: the action was not confirmed", hint="answer y, or pass --yes"
             )
+        if ask is not None:
+            ask(data)
     data = app.call(operation.name, {**args, "yes": True}, timeout_s=timeout_s, is_write=True)
     if args.get("yes") and not app.is_json:
         app.note(preview(data))
@@ -85,9 +95,9 @@ def run_confirmed(
     return 0
 
 
-def _confirm() -> bool:
+def _confirm(question: str = "continue?") -> bool:
     # Prompt on standard error, so that standard output remains a single document.
-    print("continue? [y/N] ", end="", file=sys.stderr, flush=True)
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
     return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 

@@ -10,6 +10,7 @@ from cli.output.waits import provenance
 from cli.output.worknodes import author
 
 #: The width of the audit table's action column.
+_TASKS_MAX: Final = 30
 _ACTION_CHARACTERS: Final = 48
 
 
@@ -64,6 +65,9 @@ def revoke_preview(data: dict[str, Any]) -> str:
         lines += [f"  will become invalid: {entries} by {authors}, on", *_worknodes(data)]
     else:
         lines.append("  no existing write becomes invalid")
+    if tasks := data.get("tasks"):
+        lines.append(f"  it wrote instructions of {count(len(tasks), 'open task', 'open tasks')}:")
+        lines += _worknodes({"named": tasks[:_TASKS_MAX], "worknodes": len(tasks)})
     if data["remains"]:
         lines.append(
             f"  it remains a member through a grant that only others can revoke: {data['remains']}"
@@ -118,7 +122,14 @@ def revoke(data: dict[str, Any]) -> str:
         return (
             f"✓ revoked the grant of {one_line(data['name'])} for {one_line(data['on']['title'])}"
         )
-    return f"✓ revoked {one_line(data['name'])}"
+    text = f"✓ revoked {one_line(data['name'])}"
+    if tasks := data.get("tasks"):
+        listed = count(len(tasks), "open task", "open tasks")
+        text += (
+            f", and paused its {listed}" if data["paused"] else f"; workers still take its {listed}"
+        )
+        text += "" if data["paused"] else " until you run `mesh pause TASK`"
+    return text
 
 
 def audit(data: dict[str, Any]) -> str:

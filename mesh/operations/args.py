@@ -75,6 +75,7 @@ class BacklogArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    trust: tuple[str, ...]
     runs_agent: bool
     stack: str | None
     repository: str | None
@@ -832,6 +833,7 @@ class ReadyArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    trust: tuple[str, ...]
     runs_agent: bool
     stack: str | None
     repository: str | None
@@ -933,6 +935,7 @@ class RevokeArgs(TypedDict):
     since: str | None
     on: str | None
     reason: str | None
+    pause: bool
     dry_run: bool
     yes: bool
 
@@ -1227,6 +1230,7 @@ class WatchArgs(TypedDict):
 
 class WhyArgs(TypedDict):
     node: str
+    trust: tuple[str, ...]
 
 
 class WorkerAbandonArgs(TypedDict):
@@ -1254,6 +1258,7 @@ class WorkerClaimArgs(TypedDict):
     checks: bool
     respect_assignees: bool
     repairs: bool
+    trust: tuple[str, ...]
     runs_agent: bool
     stack: str | None
     repository: str | None

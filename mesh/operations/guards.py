@@ -23,6 +23,7 @@ _GUARDS: Final[tuple[str, ...]] = (
     "mesh.operations.token_scope:check",
     "mesh.features.automation.ownership:check",
     "mesh.features.policy.transitions:check",
+    "mesh.features.policy.authorship:check",
 )
 
 

@@ -65,7 +65,7 @@ COMMON: Final[tuple[Field, ...]] = (
     Field("priority", "register", "int", least=0, most=4, help=PRIORITIES),
     Field("progress", "register", "int", NS_WORK, least=0, most=100, help="percent"),
     Field("comments", "log", "comment", NS_COMMENT),
-    *_sets("text", "labels", "assignees", "external_links"),
+    *_sets("text", "labels", "assignees", "external_links", "vouched"),
     *_sets("node", "blocks", "depends_on", "discovered_from", "related", "also_child_of"),
     *_registers("instant", "due", "created_at", "updated_at", "closed_at"),
     *_registers("duration", "estimate", "actual"),

@@ -62,6 +62,8 @@ class WaitReason(Enum):
     PHASE = auto()
     #: It conflicted on the same file as another task, which lands first.
     TURN = auto()
+    #: Someone whom the caller does not trust wrote some of its instructions.
+    UNTRUSTED = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

@@ -24,6 +24,7 @@ from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
 from mesh.features.tasks.returns import turn_obstacle
+from mesh.features.tasks.trust import Trust
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.gates import VALIDATE, checked_task
@@ -48,6 +49,7 @@ class TaskFilter:
         runs_agent: Whether the caller runs a coding agent, and so can plan and review.
         repairs: Whether an agent also takes the repair tasks that landers create.
         stack: A target on whose waiting deliveries the caller may stack a task.
+        trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
     """
 
@@ -59,6 +61,7 @@ class TaskFilter:
     repairs: bool = False
     runs_agent: bool = False
     stack: str | None = None
+    trust: tuple[str, ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
 
     @classmethod
@@ -68,6 +71,7 @@ class TaskFilter:
         return cls(
             under=under if isinstance(under, str) else None,
             skills=skills if isinstance(skills, str) else None,
+            trust=names if isinstance(names := args.get("trust"), tuple) else (),
             checks=args.get("checks") is True,
             respect_assignees=args.get("respect_assignees") is True,
             repository=repository if isinstance(repository, str) else None,
@@ -113,6 +117,7 @@ class Eligibility:
     task_filter: TaskFilter = ALL_TASKS
     _under: WorknodeId | None = field(init=False)
     _skills: frozenset[str] | None = field(init=False)
+    _trust: Trust | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
     _grant_lasts: _TaskPredicate = field(init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
@@ -121,6 +126,8 @@ class Eligibility:
         under, skills = self.task_filter.under, self.task_filter.skills
         self._under = resolve(self.context.node.replica, under) if under else None
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
+        names = self.task_filter.trust
+        self._trust = Trust.of(self.context, names) if names else None
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
@@ -179,6 +186,7 @@ class Eligibility:
             or self._repair(task_id)
             or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
+            or (self._trust.obstacle(task_id) if self._trust else None)
         )
 
     def _repair(self, task_id: WorknodeId) -> Obstacle | None:

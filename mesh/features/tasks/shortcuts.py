@@ -15,7 +15,8 @@ from mesh.features.policy.objections import objections_to
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
-from mesh.features.tasks.eligibility import Eligibility
+from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.trust import LocalTrust
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import (
     CancelArgs,
@@ -206,11 +207,13 @@ async def unarchive(context: Context, args: UnarchiveArgs) -> WorknodeSummary:
 
 async def why(context: Context, args: WhyArgs) -> list[Cause]:
     """Explain why a task is not ready, following the tasks that block it depth first."""
-    return list(islice(_causes(context, resolve(context.node.replica, args["node"])), WHY_MAX))
+    trust = tuple(args["trust"]) or context.services.get(LocalTrust).names
+    eligibility = Eligibility(context, TaskFilter(trust=trust))
+    return list(islice(_causes(eligibility, resolve(context.node.replica, args["node"])), WHY_MAX))
 
 
-def _causes(context: Context, start: WorknodeId) -> Iterator[Cause]:
-    node, eligibility = context.node, Eligibility(context)
+def _causes(eligibility: Eligibility, start: WorknodeId) -> Iterator[Cause]:
+    context, node = eligibility.context, eligibility.context.node
     stack, seen = [(0, start)], {start}
     while stack:
         depth, task = stack.pop()

@@ -28,6 +28,7 @@ from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import count
+from mesh.features.tasks.trust import LocalTrust
 from mesh.node.subscriptions import Subscription
 from mesh.operations.args import WorkerClaimArgs, WorkerRecallArgs, WorkerStatusArgs
 from mesh.operations.context import Context
@@ -223,6 +224,8 @@ def _held_by(context: Context) -> WorknodeId | None:
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
+    if args["trust"]:
+        context.services.add(LocalTrust(tuple(args["trust"])))
     if (task := _held_by(context)) is not None:
         return _claimed(context, task)
     queue = context.services.get(WorkerQueue)

@@ -14,7 +14,7 @@ _LABEL_BYTES_MAX: Final = 64
 
 _REVOKE: Final = Operation(
     "revoke",
-    "mesh.features.access.revocation:revoke",
+    "mesh.features.tasks.revoked_tasks:revoke",
     (
         Argument(
             "who",
@@ -39,6 +39,9 @@ _REVOKE: Final = Operation(
         ),
         Argument(
             "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
+        ),
+        Argument(
+            "pause", "flag", default=False, help="Pause the open tasks whose instructions it wrote."
         ),
         Argument(
             "dry_run", "flag", default=False, help="Only show which writes would become invalid."

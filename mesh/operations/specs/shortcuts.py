@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.specs.tasks import TRUST
 from mesh.operations.specs.worknodes import ARCHIVE, UPDATE
 
 #: Tasks in one `batch`, so that they fit in one write.
@@ -93,6 +94,7 @@ FAMILY: Final = Family(
                 Argument(
                     "node", required=True, place="TASK", help="The task's id, id prefix or path."
                 ),
+                TRUST,
             ),
             effect="read",
             acts=True,

@@ -65,6 +65,13 @@ _REPOSITORY: Final = Argument(
 _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
 )
+TRUST: Final = Argument(
+    "trust",
+    "texts",
+    default=(),
+    value="MEMBER",
+    help="Count as ready only the tasks that `mesh work --trust MEMBER` would take. Repeatable.",
+)
 _REPAIRS: Final = Argument(
     "repairs",
     "flag",
@@ -118,6 +125,7 @@ _READY: Final = Operation(
         _CHECKS,
         _RESPECT,
         _REPAIRS,
+        TRUST,
         _RUNS_AGENT,
         _STACK,
         _REPOSITORY,
@@ -314,7 +322,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _RUNS_AGENT, _STACK, _REPOSITORY),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, TRUST, _RUNS_AGENT, _STACK, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "
