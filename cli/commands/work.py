@@ -14,12 +14,14 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
+from click.core import ParameterSource
 
 from cli.app import App, OutputClosed, discard
 from cli.client.link import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.git_options import git_options
+from cli.worker.naming import worker_name
 from cli.worker.repository_option import RepositoryOption
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from cli.worker.start_up import keep_awake_option, start_worker
@@ -113,7 +115,7 @@ def work(
     """
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
-    options, under = GitSettings(**more), under or linked_project()
+    options, under = _git_settings(more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
         show_dry_run(app, agents.driver(app, words, model), {"under": under, "skills": skills})
@@ -137,11 +139,23 @@ def work(
     environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
     toolkit = sandbox.equip(Toolkit(driver, workspace, environment), words)
-    worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing)
+    name = worker_name(app)
+    worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing, name=name)
     start_worker(worker)
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})
     return _run(app, worker, jobs)
+
+
+def _git_settings(options: Mapping[str, Any]) -> GitSettings:
+    # A pattern from git's configuration must not fail a worker that lands nothing.
+    source = click.get_current_context().get_parameter_source("protect")
+    if options["branch"] is None and source is ParameterSource.COMMANDLINE:
+        raise UsageError(
+            "--protect holds changes before they land, but no branch was named",
+            hint="name the git branch to merge into: --land BRANCH",
+        )
+    return GitSettings(**options)
 
 
 def connect(app: App, name: str = "worker") -> Connection:

@@ -70,6 +70,7 @@ class Worker:
         connection: For calls that belong to no job. Its `stopping` event stops the worker.
         task_filter: The filter arguments that select which tasks to claim.
         landing: Lands deliveries, with `--land`.
+        name: The name that the user chose, which is part of each job's session.
         failure: The error that has ended the worker, if any.
         counts: The number of attempts by outcome.
     """
@@ -80,6 +81,7 @@ class Worker:
     until_empty: bool
     breaker: Breaker
     landing: LandingJob | None = None
+    name: str = field(default="", kw_only=True)
     failure: MeshError | None = None
     counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
     _folder: Path = field(factory=Path.cwd)
@@ -94,7 +96,7 @@ class Worker:
     _attempt_ended: threading.Event = field(factory=threading.Event)
 
     def job_connections(self, jobs: int) -> list[Connection]:
-        names = (job_session(n, self.connection.process) for n in range(1, jobs + 1))
+        names = (job_session(n, self.connection.process, self.name) for n in range(1, jobs + 1))
         return [evolve(self.connection, session=name) for name in names]
 
     def run(self, jobs: int) -> None:

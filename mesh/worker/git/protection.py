@@ -55,7 +55,7 @@ def require_unprotected(
     client: Client, delivery: QueuedDelivery, files: Sequence[str], patterns: Sequence[str]
 ) -> None:
     """Hold a delivery whose *files* match the lander's *patterns*, or those of its worker."""
-    patterns = (*patterns, *delivery.get("protect", ()))
+    patterns = [*patterns, *delivery["protect"]]
     if not patterns:
         return
     from mesh.features.policy.file_scopes import is_within  # noqa: PLC0415 - it loads trio
