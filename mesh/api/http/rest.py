@@ -47,6 +47,7 @@ _BODY_BYTES: Final = 1024 * 1024
 #: The accepted names of a task's properties that are not fields.
 _TITLE: Final = ("name", "title")
 _PARENT: Final = ("parent_id", "parent", "under")
+_SHOW_ONLY: Final = frozenset({"files", "flags", "landing", "target", "wait"})
 
 
 @frozen(eq=False)
@@ -230,7 +231,8 @@ def _task(view: Mapping[str, Any]) -> dict[str, Any]:
     """Flatten an item and its fields into one object, adding key names that other trackers use."""
     return {
         **view["fields"],
-        **view,
+        # Clients may have fields of these names, which `show` gained after this route's release.
+        **{key: value for key, value in view.items() if key not in _SHOW_ONLY},
         "name": view["title"],
         "parent_id": view["parent"],
         "assigned_to": view["fields"].get("assignees") or [],

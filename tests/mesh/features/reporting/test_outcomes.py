@@ -9,6 +9,7 @@ import pytest
 
 from cli import overview
 from cli.output import access, landing, queries, worknodes
+from mesh.api.http import rest
 from mesh.core.errors import Conflict, NotFound
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import (
@@ -164,3 +165,10 @@ async def test_check_output_counts_only_from_the_lander(tmp_path: Path) -> None:
         await attach(ben, "by another member")
         await mesh.agree(anna, ben)
         assert (await anna.do("diff", node=task))["check"]["output"] == "by the lander"
+
+
+async def test_the_flat_http_view_keeps_a_users_field_named_flags(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        task = await mesh.anna.new("task", set={"flags": "-O2"})
+        flat = rest._task(await mesh.anna.do("show", node=task))
+    assert (flat["flags"], "wait" in flat) == ("-O2", False)
