@@ -118,7 +118,8 @@ def work(
     options, under = _git_settings(more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
-        show_dry_run(app, agents.driver(app, words, model), {"under": under, "skills": skills})
+        selection = {"under": under, "skills": skills, "checks": checks or None}
+        show_dry_run(app, agents.driver(app, words, model), selection)
         return 0
     connection = connect(app)
     sandbox.start(connection, agents.agent)

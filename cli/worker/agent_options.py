@@ -189,8 +189,10 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
     profile, argv, prompt = driver.profile, driver.argv(Path.cwd()), None
     wanted = {name: value for name, value in task_filter.items() if value is not None}
     wanted |= driver.task_filter
+    is_reviewer = wanted.get("checks")
     with suppress(HomeMissing):
-        for task in app.call("ready", {**wanted, "limit": 1}):
+        # A review's prompt needs the delivered commit, and the results of the other gates.
+        for task in () if is_reviewer else app.call("ready", {**wanted, "limit": 1}):
             brief = app.call("brief", {"node": task["id"]})
             is_goal = brief.get("planning") is not None
             prompt = (
@@ -198,10 +200,11 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
             )
     if shutil.which(argv[0]) is None:
         app.note(f"{argv[0]} is not installed, or not on PATH")
+    no_prompt = "the prompt is made for each delivery" if is_reviewer else "no task is ready"
     lines = [
         f"command: {shlex.join(argv)}",
         f"permissions: it may {profile.permissions}",
-        "no task is ready" if prompt is None else f"prompt for the next task:\n\n{prompt.rstrip()}",
+        no_prompt if prompt is None else f"prompt for the next task:\n\n{prompt.rstrip()}",
     ]
     data = {"agent": profile.name, "command": argv, "permissions": profile.permissions}
     app.done({**data, "prompt": prompt}, "\n".join(lines))

@@ -84,6 +84,13 @@ def proposed(context: Context, goal: WorknodeId) -> tuple[WorknodeId, ...]:
     return tuple(task for task in subtasks_in(delivery.document) if _is_from(node, goal, task))
 
 
+def pending_views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSubtask]:
+    """Describe the proposed *subtasks* that a person has not cancelled."""
+    node, now_ms = context.node, context.node.now().wall_ms
+    kept = [task for task in subtasks if node.tasks.stage(task, now_ms) is not Stage.CANCELLED]
+    return _views(context, kept)
+
+
 def _is_from(node: Node, goal: WorknodeId, task: WorknodeId) -> bool:
     origin = node.replica.store.origins.get(task)
     return origin is not None and origin.parent == goal and _files(node.replica, task) is not None
@@ -94,7 +101,7 @@ def _files(replica: Replica, task: WorknodeId) -> list[str] | None:
     return [name for name in stored.split(",") if name] if isinstance(stored, str) else None
 
 
-def subtask_views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSubtask]:
+def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSubtask]:
     """Describe proposed subtasks as they are now, since a person may edit them before deciding."""
     replica = context.node.replica
     views: list[ProposedSubtask] = []
@@ -127,7 +134,7 @@ def planning_of(context: Context, task: WorknodeId) -> Planning | None:
     return {
         "may_nest": _may_nest(context.node.replica, task),
         "rejection": decision.rejection if decision else None,
-        "rejected": subtask_views(context, rejected),
+        "rejected": _views(context, rejected),
     }
 
 

@@ -537,7 +537,7 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
         "awaits": [_AWAITS[name] for name in sorted(missing)] or [_AWAITS[REVIEWED]],
         "gates": [] if subtasks else [gate.name for gate in gates_of(context, task_id)],
-        "subtasks": breakdown.subtask_views(context, subtasks),
+        "subtasks": breakdown.pending_views(context, subtasks),
         "by": document.get("by"),
         "commit": document.get("commit"),
         "files": document.get("files") or [],

@@ -10,7 +10,7 @@ from pathlib import Path
 from string import Template
 from typing import TYPE_CHECKING, Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from mesh.core.errors import MeshError, Unavailable
 from mesh.observe.masking import Masker
@@ -93,6 +93,9 @@ class ReviewWorkspace:
         client, repository = assignment.client, repository_at(self.folder)
         info = client.call("gate_check", {"node": assignment.task["id"]})
         commit, check = info["commit"], {"node": assignment.task["id"], "commit": info["commit"]}
+        if not info["gates"]:
+            nothing = _judged(check, [], "Nothing is left to check.")
+            raise Abort(evolve(nothing, remark=nothing.text))
         try:
             if commit is not None:
                 _obtain(repository, assignment, info["id"], commit)
