@@ -17,7 +17,6 @@ _NAMES: Final = (
     *("pyproject.toml", "setup.cfg", ".coveragerc", "sitecustomize.py"),
     *("package.json", "jest.config.*", "vitest.config.*", "playwright.config.*", ".mocharc*"),
     *("Cargo.toml", "pom.xml", "build.gradle*", "CMakeLists.txt", "phpunit.xml*", ".rspec"),
-    ".pre-commit-config.yaml",
 )
 _WORD: Final = re.compile(r"[^\s\"'`;&|()<>=:,]+")
 #: Files that are searched for the scripts which they run.
@@ -34,6 +33,8 @@ def check_files(
     `package.json` name, and the usual configuration files. Tests themselves are not among them.
     """
     named = _paths(" ".join(commands))
+    if "pre-commit" in named:
+        named.add(".pre-commit-config.yaml")
     if scripts := [path for path in changed if posixpath.splitext(path)[1] in {"", ".sh"}]:
         callers = ["Makefile", "package.json", *sorted(p for p in named if "." in p or "/" in p)]
         for caller in callers[:_SEARCHED_MAX]:
