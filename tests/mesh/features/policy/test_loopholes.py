@@ -9,8 +9,11 @@ import pytest
 from mesh.core.errors import Denied, PlanViolation
 from mesh.core.sessions import Process
 from mesh.core.workers import UNKNOWN_OUTCOME, is_job_session, job_session
+from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of
 
+#: More than a clean stop needs in order to write a snapshot.
+SNAPSHOT_ENTRIES_AT_STOP = 300
 AGENT = job_session(1, Process(1, "0"))
 
 
@@ -55,6 +58,7 @@ async def test_plan_corrects_a_cost_and_an_unknown_one_warns(tmp_path: Path) -> 
             assert (await member.do("budget_show"))[0]["used"]["cost_usd"] == 0.42
 
 
+@pytest.mark.full
 async def test_the_budget_of_an_evicted_task_is_listed_while_it_has_open_subtasks(
     tmp_path: Path,
 ) -> None:
@@ -62,12 +66,13 @@ async def test_the_budget_of_an_evicted_task_is_listed_while_it_has_open_subtask
         epic = await mesh.anna.new("Epic")
         await mesh.anna.do("done", node=epic)
         await mesh.anna.do("budget_set", node=epic, runs=1)
-        await mesh.anna.new("Follow-up", under=epic)
-        store = mesh.anna.node.replica.store
-        store.flag_if_finished(
-            next(item for item in store.tree.family(store.root) if store.task_state(item).result)
-        )
-        assert [budget["of"]["id"] for budget in await mesh.anna.do("budget_show")] == [epic]
+        follow_up = await mesh.anna.new("Follow-up", under=epic)
+        for number in range(SNAPSHOT_ENTRIES_AT_STOP):
+            await mesh.anna.do("update", node=follow_up, title=str(number))
+        await mesh.close("anna")
+        anna = await mesh.open("anna")
+        assert id_bytes(epic) not in anna.node.replica.store.unfinished()
+        assert [budget["of"]["id"] for budget in await anna.do("budget_show")] == [epic]
 
 
 async def test_an_agent_without_approve_cannot_rerun_an_unknown_outcome(tmp_path: Path) -> None:
