@@ -11,6 +11,7 @@ from mesh.features.landing.target_state import Finding, TargetState, target_stat
 from mesh.features.landing.waits import TARGET_FAILING
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.incidents import incidents
+from mesh.features.reporting.open_alerts import open_alerts
 from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -55,7 +56,8 @@ async def causes(context: Context, root: WorknodeId, *, is_complete: bool = Fals
     """
     Return the causes of the waits at and below *root*, those that need a person first.
 
-    Unless *is_complete*, only deliveries are looked at, so the cost is not O(open tasks).
+    Unless *is_complete*, stored alerts are left out, and of the tasks only deliveries are looked
+    at, so that the cost is not O(open tasks).
     """
     node, slices = context.node, TimeSlices(context.node)
     await refresh_backlog(node, slices)
@@ -70,6 +72,8 @@ async def causes(context: Context, root: WorknodeId, *, is_complete: bool = Fals
     for state in target_states(context):
         groups.add_all(target_problems(state))
     groups.add_all(waits.workers)
+    if is_complete:
+        groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))
     tasks = node.tasks.open() if is_complete else node.tasks.parked(Stage.LANDING, Stage.REVIEW)
     for task in tasks:

@@ -96,10 +96,11 @@ function metrics(summary) {
 
 const outcome = (title, stage, { count: total, tasks }, none, more = () => null) => panel(title, total,
   total === 0 ? h('p.none', {}, none) : h('ul.rows', {},
-    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), taskLink(task), more(task), time(task.at))),
+    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task), more(task)), time(task.at))),
     total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
 
-const landed = ({ landing, flags }) => [flags.length > 0 && tag('flagged', 'warn'), landing && landingTag(landing)];
+const landed = ({ landing, flags }) => (landing || flags.length > 0)
+  && h('div.tags', {}, landing && landingTag(landing), flags.length > 0 && tag('flagged', 'warn'));
 
 const returns = (task) => h('p.summary', {},
   Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);

@@ -14,6 +14,8 @@ from cli.worker.unlanded import _lines
 from mesh.features.monitoring import monitor, shared_channels
 from mesh.features.monitoring.alerts import Alerts
 from mesh.features.monitoring.checks import CHECKS
+from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
+from mesh.features.monitoring.problem import Problem
 from mesh.features.reporting import paused_workers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
@@ -191,6 +193,18 @@ async def test_the_report_leads_with_every_decision_and_its_next_step(tmp_path: 
     head = queries.report(report).partition("finished")[0]
     for words in ("Which port?", "mesh answer", "no libfoo", "mesh redrive", "the Makefile"):
         assert words in head
+
+
+async def test_the_report_names_a_machine_that_is_down(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, node = mesh.anna, mesh.anna.node
+        down = Problem("ab", "the node ben is down", "check that machine")
+        await node.submit(alert_writes(node.replica, down, severity="critical", nonce=bytes(16)))
+        text = queries.report(await anna.do("report"))
+        assert "needs a person:\n  the node ben is down" in text
+        assert "→ check that machine" in text
+        await node.submit(resolve_writes(node.replica, "ab"))
+        assert (await anna.do("report"))["causes"] == []
 
 
 async def test_one_node_sends_to_a_channel_that_several_have(tmp_path: Path) -> None:
