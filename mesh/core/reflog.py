@@ -12,6 +12,8 @@ LISTING: Final = (
     *("log", "--walk-reflogs", f"--max-count={ENTRIES_MAX}", "--no-show-signature"),
     *("--date=unix", "--format=%H %gd %gs", "--end-of-options"),
 )
+#: The message of any move that a confined command made, be it a commit or a fast-forward.
+CONFINED: Final = "commit: in a sandbox"
 _ENTRY: Final = re.compile(r"^([0-9a-f]{40,64}) \S*@\{(\d+)\} ?(.*)$", re.MULTILINE)
 _COMMITTING: Final = re.compile(
     r"(commit|cherry-pick|revert|am)\b(?!: fast-forward$)"

@@ -100,7 +100,8 @@ class Worktree:
     def commits_made(self) -> set[str]:
         """Return the commits that were made in this worktree, rather than fetched or merged."""
         moves = reflog.parse(self.git.run(*reflog.LISTING, "HEAD", "--").output)
-        return {move.commit for move in moves if move.is_new_commit}
+        certain = (move for move in moves if move.message != reflog.CONFINED)
+        return {move.commit for move in certain if move.is_new_commit}
 
     def merge(self, commit: str, message: str, *options: str) -> list[str]:
         """Merge *commit*; return the conflicting files. If any, the merge stays in progress."""

@@ -25,6 +25,7 @@ from typing import BinaryIO, Final
 
 from attrs import define, field
 
+from mesh.core import reflog
 from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.sandbox.layout import Layout
@@ -189,12 +190,14 @@ class GitView:
             return "" if file is None else os.fsdecode(file.read(_TEXT_BYTES_MAX))
 
     def _require_complete(self, commit: str) -> None:
-        self._git("rev-list", "--objects", "--quiet", f"{commit}^{{commit}}", "--not", "--all")
+        # The HEAD of another worktree is unreadable while that one is being created.
+        known = ("--not", "--single-worktree", "--all")
+        self._git("rev-list", "--objects", "--quiet", f"{commit}^{{commit}}", *known)
 
     def _move_branch(self, name: str, commit: str) -> None:
         self._require_complete(commit)
         update, before = (
-            (*MECHANICAL, "update-ref", "-m", "commit: in a sandbox"),
+            (*MECHANICAL, "update-ref", "-m", reflog.CONFINED),
             self._branches.get(name, ""),
         )
         if not self._git.succeeds(*update, name, commit, before):

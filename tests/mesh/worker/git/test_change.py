@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from mesh.core import reflog
 from mesh.core.errors import PlanViolation
 from mesh.worker.gates import run_gates
 from mesh.worker.protocols import Outcome, Report
@@ -54,6 +55,15 @@ def test_work_that_the_agent_pulled_in_is_not_its_change(
     assert "README" not in patch_of(member, task)
     member.land()
     assert files_on(origin) == {"README", "src/a"}
+
+
+def test_a_fast_forward_in_a_sandbox_is_not_the_tasks_work(worker: Workers, origin: Path) -> None:
+    member = worker(branch="main")
+    checkout = member.begin(member.client.new("Feature"))
+    push(origin, "touch README")
+    move = f"git update-ref -m '{reflog.CONFINED}' HEAD origin/main; git reset -q --hard"
+    sh(checkout.folder, f"git fetch -q; {move}; touch made")
+    assert member.end(checkout).done_arguments["files"] == ["made"]
 
 
 def test_a_plan_judges_the_work_of_every_attempt(worker: Workers) -> None:
