@@ -32,14 +32,18 @@ if TYPE_CHECKING:
 
 _MEMORY_FOLDER: Final = "memory"
 #: Operations that write nothing themselves, although they are not plain reads of a subtree.
-_READS: Final = frozenset({"mcp", "hook", "watch", "gate_check"})
+_READS: Final = frozenset({"mcp", "hook", "watch"})
 #: Operations whose `node` must be the task itself.
-_ON_TASK: Final = frozenset({"claim", "progress", "done", "fail", "release", "ask", "file_upload"})
+_ON_TASK: Final = frozenset(
+    {"claim", "progress", "done", "fail", "release", "ask", "file_upload", "gate_check"}
+)
 #: Operations that can write any field, and are therefore judged by their writes.
 _EDITS: Final = frozenset({"create", "update", "edit", "comment", "dep_add"})
 _MEMORY: Final = frozenset({"remember", "decide", "error_add"})
 #: Arguments that would claim other work, skip a rule, or speak for the worker.
 _FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force")
+#: The roles of files that count as evidence because the worker's session attached them.
+_EVIDENCE: Final = ("patch", "check", "log")
 #: The instructions of the task itself stay as they were, because its review relies on them.
 _TASK_FIELDS: Final = frozenset({"comments", "notes", "depends_on", "related"})
 _SUBTASK_FIELDS: Final = _TASK_FIELDS | {
@@ -96,9 +100,11 @@ def confined_arguments(
     for argument in _FORBIDDEN:
         if args.get(argument) not in (None, False, ()):
             raise _denied(f"use {name} with {argument}")
+    if name == "file_upload" and args["role"] in _EVIDENCE:
+        raise _denied(f"attach a file with the role {args['role']}")
     if name in _ON_TASK:
         named = args["node"] if isinstance(args["node"], tuple) else (args["node"],)
-        if any(resolve(replica, reference) != token.task for reference in named):
+        if any(not reference or resolve(replica, reference) != token.task for reference in named):
             raise _denied(f"use {name} on another task")
     fixed: dict[str, Any] = {"process": token.process, "others": (), "branch": None}
     if name != "hook":

@@ -91,6 +91,8 @@ async def test_it_has_no_other_authority(tmp_path):
             ("update", {"node": task, "set": [["max_retries", 99]]}),
             ("update", {"node": task, "under": sibling}),
             ("update", {"node": part, "status": "completed"}),
+            ("gate_check", {"node": foreign}),
+            ("file_upload", {"node": task, "name": "a.patch", "content": "aGk=", "role": "patch"}),
             ("dep_add", {"node": sibling, "on": task}),
             ("dep_add", {"node": task, "on": foreign}),
         ]

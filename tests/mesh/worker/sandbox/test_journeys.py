@@ -162,3 +162,29 @@ def test_the_guides_wrapper_confines_and_the_task_lands(site):
     run = site.work(*options, "--", "sh", "-c", command, OTHER="secret")
     assert site.machine.ok("show", task)["stage"] == "done", (run.stdout, run.stderr)
     assert site.sh("git show main:hi", site.origin) == "hi"
+
+
+def test_planner_implementer_and_reviewer_are_confined(site):
+    (site.home / "private").write_text("secret")
+    plan = json.dumps([{"title": "Greet", "acceptance_criteria": "It greets", "files": ["hi"]}])
+    agent = site.folder / "agent"
+    agent.write_text(
+        f"""#!/bin/sh -e
+        prompt=$(cat); test ! -e {site.home}/private; git status >&2; mesh show $MESH_TASK_ID >&2
+        case $MESH_TASK_TITLE in
+          Goal) printf '```json\\n%s\\n```\\nDONE: planned\\n' '{plan}';;
+          Greet) echo hi > hi; echo 'DONE: greeted';;
+          *) grep -q hi hi; if mesh done $MESH_TASK_ID >&2; then exit 1; fi; echo 'APPROVE: fine';;
+        esac"""
+    )
+    agent.chmod(0o755)
+    site.start_node()
+    site.machine.ok("gate", "add", "review", "--review", "Check it")
+    goal, options = site.task("Goal", "--breakdown"), ("--sandbox", "--agent", "custom")
+    runs = [site.work(*options, "--land", "main", "--", str(agent))]
+    site.machine.ok("--session", "ana", "review", goal, "--approve")
+    runs += [
+        site.work(*options, *more, "--", str(agent)) for more in (["--land=main"], ["--checks"])
+    ]
+    runs.append(site.machine.run("land", "main", "--sandbox", cwd=site.clone))
+    assert site.machine.ok("show", goal)["stage"] == "done", [r.stdout + r.stderr for r in runs]
