@@ -34,6 +34,7 @@ BENCHMARKS = (
     "load",
     "revocation",
     "workers",
+    "sandbox",
     "backends",
     "landing",
     "merge_queue",
