@@ -11,7 +11,7 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-full test-agents slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-full test-agents forge-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -19,6 +19,7 @@ help:
 	@echo "make test    format, lint, types, each rule's tests and the main journeys"
 	@echo "make test-full  the other journeys and the expensive cases; CI runs both"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
+	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make slow    the long tests, with new seeds and examples (MINUTES=$(MINUTES))"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
@@ -103,6 +104,15 @@ test-agents: $(READY) $(AGENTS_DIR)/.installed
 	unshare --net --map-root-user env -i LANG=C.UTF-8 AGENTS_DIR=$(AGENTS_DIR) \
 	  PATH="$(abspath $(BIN)):$$PATH:/usr/sbin:/sbin" sh -c 'ip link set lo up && exec "$$@"' sh \
 	  python -m pytest -m slow --timeout=300 --basetemp $(AGENTS_DIR)/tmp tests/agents
+
+# What the tests of pull requests need, about 800 MB. Without it they skip, and say so.
+FORGE_DIR := $(VENV)/forge
+
+forge-tools: $(READY)
+	@if command -v micromamba >/dev/null && [ ! -e $(FORGE_DIR)/gitea/bin/gitea ]; then \
+	  micromamba create -q -y -p $(abspath $(FORGE_DIR))/gitea -c conda-forge gitea=1.25; fi
+	@if command -v npm >/dev/null && [ ! -e $(FORGE_DIR)/node_modules/@octokit/openapi ]; then \
+	  npm install --prefix $(FORGE_DIR) --ignore-scripts --no-audit --no-fund @octokit/openapi@24.0.0; fi
 
 # The fuzzer has no wheel for every Python; without it the fuzzing tests skip themselves.
 $(VENV)/.fuzz: $(READY)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from attrs import evolve
@@ -15,6 +15,7 @@ from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
 from cli.worker.appointment import appoint_lander
+from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from cli.worker.start_up import keep_awake_option, start_lander
@@ -38,6 +39,9 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.role import RoleHolder
 from mesh.worker.git.settings import GitSettings
 
+if TYPE_CHECKING:
+    from mesh.worker.forge.writer import Writer
+
 #: How often a lander that keeps running looks at the queue.
 POLL_S: Final = 1.0
 
@@ -45,6 +49,7 @@ POLL_S: Final = 1.0
 @command("land")
 @click.argument("branch")
 @git_options
+@forge_options
 @keep_awake_option
 @sandbox_options
 @click.option(
@@ -61,7 +66,7 @@ POLL_S: Final = 1.0
 @click.option(
     "--take-over",
     is_flag=True,
-    help="Take over merging into BRANCH from a machine that is permanently gone. Needs --via mesh.",
+    help="Take over BRANCH from a machine that is gone. Needs --via mesh or --pull-request.",
 )
 @click.option(
     "--appoint",
@@ -90,6 +95,7 @@ def land(
     unless it is checked out with uncommitted changes.
     """
     sandbox = SandboxOptions.take(options)
+    forge = take_forge_settings(options, take_over=take_over)
     settings, repository = GitSettings(**options), Repository.open(Path.cwd())
     if appoint is not None:
         return appoint_lander(app, settings, repository, appoint)
@@ -99,25 +105,37 @@ def land(
         connection = evolve(connection, echo=connection.note)
     with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
+        writer = start_writer(forge, connection, lander, needs_token=True) if forge else None
+        lander = writer or lander
         lander.queue(connection)  # Report a mistake in an option before taking the role.
         start_lander(connection, lander, watch=watch)
         holder = None
         if isinstance(lander.remote, BundleRemote):
             holder = _assume_role(app, connection, lander.remote, take_over=take_over)
-        elif take_over:
+        elif take_over and forge is None:
             raise UsageError(
-                "--take-over needs --via mesh",
+                "--take-over needs --via mesh or --pull-request",
                 hint="omit --take-over: with a git server, any machine can merge",
             )
         waiting = _land(
             connection, lander, holder, watch=holder is not None if watch is None else watch
         )
-    if lander.obstacles and not connection.stopping.is_set():
-        raise with_general_code(next(iter(lander.obstacles.values())))
+    is_stopped = connection.stopping.is_set()
+    return _summarize(app, lander, writer, waiting, is_stopped=is_stopped)
+
+
+def _summarize(
+    app: App, lander: Lander, writer: Writer | None, waiting: int, *, is_stopped: bool
+) -> int:
+    for error in (writer and writer.failure, *lander.obstacles.values()):
+        if error and not is_stopped:
+            raise with_general_code(error)
     counts = {name: lander.counts[name] for name in ("landed", "unchanged", "returned")}
     counts["waiting"] = waiting
+    if writer is not None:
+        counts |= {"proposed": writer.counts["proposed"], "waiting": waiting + writer.open_count}
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
-    app.done(counts, summary or f"nothing is waiting to land on {settings.branch}")
+    app.done(counts, summary or f"nothing is waiting to land on {lander.remote.branch}")
     return 0
 
 

@@ -20,7 +20,9 @@ _KEPT: Final = ("PATH", "LANG", "LC_ALL")
 #: Options that make no sense in a command that is started again and again.
 _ONE_OFF: Final = ("--until-empty", "--dry-run", "--take-over", "--home")
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
-_LOGIN: Final = re.compile(r"(ANTHROPIC|CLAUDE_CODE|OPENAI|CODEX|GEMINI|GH|GITHUB)_\w*(KEY|TOKEN)")
+_LOGIN: Final = re.compile(
+    r"(ANTHROPIC|CLAUDE_CODE|OPENAI|CODEX|GEMINI|GH|GITHUB|GITEA|FORGEJO)_\w*(KEY|TOKEN)"
+)
 
 
 def define_service(words: Sequence[str], variables: Sequence[str]) -> Definition:

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import Any, Final
@@ -20,6 +21,7 @@ from cli.app import App, OutputClosed, discard
 from cli.client.link import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
+from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
 from cli.worker.naming import worker_name
 from cli.worker.repository_option import RepositoryOption
@@ -81,6 +83,7 @@ _REPEAT_S: Final = 1.0
     help="With --land, also start tasks whose prerequisites only wait to land.",
 )
 @git_options
+@forge_options
 @keep_awake_option
 @agent_options
 @sandbox_options
@@ -115,6 +118,7 @@ def work(
     """
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
+    forge = take_forge_settings(more)
     options, under = _git_settings(more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
@@ -131,7 +135,8 @@ def work(
         words = options.with_absolute_script(words)
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
-    workspace, landing = options.workspace(Path.cwd(), shell, under)
+    to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
+    workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
     task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:

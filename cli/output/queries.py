@@ -22,6 +22,7 @@ _LANDINGS: Final = {
     "no_changes": "without changes",
     "found": "found on the target unchecked",
     "no_receipt": "landed with no receipt",
+    "merged": "merged on the forge",
 }
 
 
@@ -87,7 +88,8 @@ def _finished(tasks: list[dict[str, Any]], total: int) -> list[str]:
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")
         how = ", ".join(filter(None, (one_line(how), "flagged" if task.get("flags") else "")))
         title = truncate(one_line(task["title"]))
-        lines.append(f"  {task['short']}  {took:>7}  {title}{how and f'  ({how})'}")
+        link = f"  {pull['url']}" if (pull := task.get("pull_request")) else ""
+        lines.append(f"  {task['short']}  {took:>7}  {title}{how and f'  ({how})'}{link}")
     if total > _TASKS_SHOWN:
         lines.append(f"  and {total - _TASKS_SHOWN} more: mesh list --stage done")
     return lines

@@ -63,12 +63,19 @@ def flag_texts(outcome: Mapping[str, Any]) -> list[str]:
     return [one_line(flag["message"]) for flag in outcome.get("flags", ())]
 
 
+def _pull_request(pull: Mapping[str, Any]) -> str:
+    state = f"{pull['state']}; CI: {pull['ci']}; review: {pull['review'].replace('_', ' ')}"
+    return one_line(f"{pull['url']} ({state})")
+
+
 def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
     """Return the lines of `show` and `audit` on a landing. Older nodes send none of it."""
     lines, landing = [], outcome.get("landing")
     if landing is not None:
         commit = "" if landing["status"] == "no_changes" else f" (commit {landing['commit'][:12]})"
         lines.append(f"  landing   {one_line(landing['summary'])}{commit}")
+    if pull := outcome.get("pull_request"):
+        lines.append(f"  forge     {_pull_request(pull)}")
     if receipt := landing and landing["receipt"]:
         if receipt["command"]:
             tree = f" on tree {receipt['tree'][:12]}" if receipt["tree"] else ""
@@ -101,9 +108,8 @@ def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
     # The table has little room, so each obstacle is given in full once.
     obstacles: dict[str, Mapping[str, Any]] = {}
     for wait in [*queue["problems"], *waits]:
-        obstacles.setdefault(
-            wait["code"] + (wait["message"] if wait["code"] == "lander_paused" else ""), wait
-        )
+        is_separate = wait["code"] in {"lander_paused", "pull_request"}
+        obstacles.setdefault(wait["code"] + (wait["message"] if is_separate else ""), wait)
     rows = [
         (
             place,

@@ -13,6 +13,8 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 HIDDEN: Final = "(hidden)"
+#: Variables that this process has taken out of its environment. They stay masked.
+WITHHELD: Final[dict[str, str]] = {}
 #: Shorter values, such as `true`, would mask ordinary text.
 SECRET_CHARACTERS_MIN: Final = 8
 #: A stream is masked line by line. A line or key block is held back only up to this length.
@@ -70,7 +72,7 @@ class Masker:
     """Hides secrets in text: values of secret environment variables, and known token formats."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        values = sorted(set(_secret_values(environment)))
+        values = sorted({*_secret_values(environment), *_secret_values(WITHHELD)})
         self._patterns = [re.compile(text) for text in (*map(re.escape, values), *_FORMATS)]
 
     def mask(self, text: str) -> str:

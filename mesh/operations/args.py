@@ -163,6 +163,7 @@ class ChangeBeginArgs(TypedDict):
     repository: str | None
     target: str | None
     via: str | None
+    pull_request: bool
     protect: tuple[str, ...]
     checked: bool
 
@@ -405,6 +406,14 @@ class FileUploadArgs(TypedDict):
     pin: bool
 
 
+class ForgeWriterArgs(TypedDict):
+    repository: str
+    duty: str
+    merges: bool
+    take_over: bool
+    resign: bool
+
+
 class ForgetArgs(TypedDict):
     peer: str
     everywhere: bool
@@ -516,6 +525,20 @@ class InviteArgs(TypedDict):
     ephemeral: bool
 
 
+class IssueTaskArgs(TypedDict):
+    repository: str
+    under: str | None
+    node: str | None
+    key: str
+    number: int
+    url: str
+    label: str
+    event: str
+    author: str | None
+    title: str
+    description: str
+
+
 class KindAddArgs(TypedDict):
     name: str
     fields: tuple[str, ...]
@@ -590,6 +613,7 @@ class LandingQueueArgs(TypedDict):
     branch: str
     repository: str | None
     via: str | None
+    pull_request: bool
     instead_of: str | None
     under: str | None
     claimed: bool
@@ -806,6 +830,45 @@ class ProgressArgs(TypedDict):
 
 class PsArgs(TypedDict):
     all: bool
+
+
+class PullRequestBriefArgs(TypedDict):
+    node: str
+
+
+class PullRequestMergedArgs(TypedDict):
+    node: str
+    branch: str
+    commit: str
+    tree: str | None
+    head: str
+
+
+class PullRequestRecordArgs(TypedDict):
+    node: str
+    fields: tuple[tuple[str, Any], ...]
+    delivered: str | None
+
+
+class PullRequestResumeArgs(TypedDict):
+    node: str
+    fields: tuple[tuple[str, Any], ...]
+
+
+class PullRequestReturnArgs(TypedDict):
+    node: str
+    fields: tuple[tuple[str, Any], ...]
+    commit: str | None
+    feedback: tuple[str, ...]
+    cause: Literal["review", "conflict", "stale"]
+    files: tuple[str, ...]
+    question: str | None
+
+
+class PullRequestTasksArgs(TypedDict):
+    repository: str
+    under: str | None
+    named: tuple[str, ...]
 
 
 class QuestionsArgs(TypedDict):

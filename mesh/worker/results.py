@@ -12,11 +12,14 @@ if TYPE_CHECKING:
     from mesh.features.landing.changes import StartingPoint
     from mesh.features.landing.delivered import PlanFindings
     from mesh.features.landing.diff import DiffView
+    from mesh.features.landing.forge_writer import WriterView
     from mesh.features.landing.last_landing import LastLanding
+    from mesh.features.landing.pull_request_steps import ForgeTask, PullRequestBrief
     from mesh.features.landing.queue import QueuedDelivery
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
+    from mesh.features.query.listing import WorknodeRef
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.review import GateCheck
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
@@ -105,5 +108,21 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["breakdown_check"], args: Args, /, *, timeout_s: float = ...
     ) -> list[str]: ...
+    @overload
+    def __call__(
+        self, op: Literal["forge_writer"], args: Args, /, *, timeout_s: float = ...
+    ) -> WriterView: ...
+    @overload
+    def __call__(
+        self, op: Literal["pull_request_tasks"], args: Args, /, *, timeout_s: float = ...
+    ) -> list[ForgeTask]: ...
+    @overload
+    def __call__(
+        self, op: Literal["pull_request_brief"], args: Args, /, *, timeout_s: float = ...
+    ) -> PullRequestBrief: ...
+    @overload
+    def __call__(
+        self, op: Literal["issue_task"], args: Args, /, *, timeout_s: float = ...
+    ) -> WorknodeRef: ...
     @overload
     def __call__(self, op: str, args: Args, /, *, timeout_s: float = ...) -> object: ...

@@ -93,18 +93,23 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
             hint=f"send that agent a message: mesh tell {short} TEXT",
         )
     attempt = own.attempt if own is not None and is_holder else None
-    writes: list[Write] = [
-        SetRegister(task_id, *STATUS, _BLOCKED),
-        SetRegister(task_id, *_QUESTION, text),
-        dialogue_write(task_id, "question", text, author=caller_name(context), attempt=attempt),
-        *([ReleaseTask(task_id)] if is_holder else []),
-    ]
-    await context.submit(writes)
-    await _notify(context, task_id, text)
+    writes = question_writes(context, task_id, text, attempt)
+    await context.submit([*writes, *([ReleaseTask(task_id)] if is_holder else [])])
+    await notify(context, task_id, text)
     return _view(context, task_id)
 
 
-async def _notify(context: Context, task_id: WorknodeId, text: str) -> None:
+def question_writes(
+    context: Context, task_id: WorknodeId, text: str, attempt: int | None = None
+) -> list[Write]:
+    return [
+        SetRegister(task_id, *STATUS, _BLOCKED),
+        SetRegister(task_id, *_QUESTION, text),
+        dialogue_write(task_id, "question", text, author=caller_name(context), attempt=attempt),
+    ]
+
+
+async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     node, replica = context.node, context.node.replica
     parent = replica.store.parent(task_id)
     assert parent is not None, "a task is never the root"

@@ -12,6 +12,7 @@ from crdt.cells import SET
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
+from mesh.features.landing.pull_requests import PullRequestRecord, record_of
 from mesh.features.landing.records import (
     Change,
     Target,
@@ -22,6 +23,7 @@ from mesh.features.landing.records import (
     mapping_at,
     require_commit,
     target_of,
+    target_write,
     text_in,
 )
 from mesh.features.memory.handlers import caller_name
@@ -32,7 +34,7 @@ from mesh.features.tasks.returns import last_return
 from mesh.features.tasks.stacking import Layer, layer_write, layers_of, stackable_commit
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LAND, LANDED, reopened_hlc
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
@@ -77,6 +79,7 @@ class StartingPoint(TypedDict):
     former_bases: list[str]
     waits_for: str | None
     is_refused: bool
+    pull_request: PullRequestRecord | None
 
 
 async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
@@ -99,8 +102,10 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             "checked": args["checked"] or (earlier is not None and earlier["checked"]),
             "protect": sorted({*args["protect"], *(earlier["protect"] if earlier else ())}),
             "round": reopened_hlc(task_state),
+            "pull_request": args["pull_request"]
+            or (earlier is not None and earlier["pull_request"]),
         }
-        writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json(target)))
+        writes.append(target_write(task_id, target))
     stack = list(_stack(context, task_id, args["target"]))
     layers = [Layer(task_state.holder.attempt, other["id"], other["commit"]) for other in stack]
     await context.submit([*writes, *(layer_write(task_id, layer) for layer in layers)])
@@ -119,6 +124,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "former_bases": [*(layer.commit for layer in earlier_layers), *filter(None, [landed])],
         "waits_for": next((short_id(replica, other) for other in awaited), None),
         "is_refused": _is_refused(context, task_id),
+        "pull_request": record_of(replica, task_id),
     }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -17,6 +18,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.landing import role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
+from mesh.features.landing.pull_requests import is_proposed, pull_request_of
 from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
@@ -25,8 +27,10 @@ from mesh.features.landing.records import (
     commit_in,
     describe,
     is_same_repository,
+    landing_key,
     require_commit,
     target_of,
+    target_write,
 )
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.waits import Wait, lander_claim, wait_of
@@ -48,12 +52,11 @@ from mesh.operations.args import (
     LandingReleaseArgs,
 )
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED, LAND, Delivery
+from mesh.worknode.delivery import DELIVERED, Delivery
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import from_json, id_text
 
 #: Deliveries in one answer.
 QUEUE_MAX: Final = 1_000
@@ -96,6 +99,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
             and backlog.suspension(task_id) is None
+            and _is_for_lander(context, task_id, target, delivery, args)
         ):
             # In the order of their claims, a later urgent task spoils no prediction.
             claim = lander_claim(context, task_id)
@@ -106,6 +110,25 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
     return [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
 
 
+def _is_for_lander(
+    context: Context,
+    task_id: WorknodeId,
+    target: Target,
+    delivery: Delivery,
+    args: LandingQueueArgs,
+) -> bool:
+    """Return whether a delivery needs the caller's kind of lander: one that pushes, or a writer."""
+    replica = context.node.replica
+    if args["pull_request"]:
+        return not (
+            is_proposed(replica, task_id, delivery)
+            or delivered_change(context, task_id, delivery)["after"]
+        )
+    # A released worker drops the mark when it works on feedback.
+    is_marked = target["pull_request"] or pull_request_of(replica, task_id) is not None
+    return not is_marked or target["branch"] == args["instead_of"]
+
+
 def _queued(
     context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
 ) -> QueuedDelivery:
@@ -113,7 +136,7 @@ def _queued(
     claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),
-        "key": id_text(task_id) + (f"/{target['round']}" if target["round"] else ""),
+        "key": landing_key(task_id, target),
         "commit": commit_in(delivery.document.get("commit")),
         "by": str(delivery.document.get("by")),
         "needs_check": target["checked"],
@@ -176,7 +199,7 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
     if landing["merged"]:
         writes.append(AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)))
     if target["branch"] != branch:
-        writes.append(SetRegister(task_id, NS_PLAIN, LAND, from_json({**target, "branch": branch})))
+        writes.append(target_write(task_id, {**target, "branch": branch}))
     if target["via"] == role.VIA_MESH:
         landing["term"], write = role.term_and_merge_write(
             context, target["repository"] or "", branch
@@ -193,17 +216,29 @@ async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
     # A commit that cannot be published returns at once, also from review.
     if not (cause == "refused" and delivery and delivery.document.get("commit") == args["commit"]):
         _require_landing(context, task_id, args["commit"])
+    await return_delivery(context, task_id, cause, reason, args["files"])
+    return work_view(context, task_id)
+
+
+async def return_delivery(
+    context: Context,
+    task_id: WorknodeId,
+    cause: str,
+    reason: str,
+    files: Sequence[str],
+    *more: Write,
+) -> None:
+    """Return a task's delivery to an agent, in one entry with *more*."""
     delivery = await claim_delivery(context, task_id)
     write = return_write(
-        context, task_id, delivery.attempt, cause=cause, reason=reason, files=list(args["files"])
+        context, task_id, delivery.attempt, cause=cause, reason=reason, files=list(files)
     )
     if is_free(context.node.replica, task_id, cause):
         # Without a delivery the task is pending again, also on released nodes.
         withdrawal = SetRegister(task_id, NS_PLAIN, DELIVERED, None)
-        await context.submit([write, withdrawal, ReleaseTask(task_id)])
+        await context.submit([write, withdrawal, ReleaseTask(task_id), *more])
     else:
-        await reject_delivery(context, task_id, reason, write)
-    return work_view(context, task_id)
+        await reject_delivery(context, task_id, reason, write, *more)
 
 
 def _require_landing(context: Context, task_id: WorknodeId, commit: str | None = None) -> Target:

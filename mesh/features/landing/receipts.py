@@ -15,12 +15,19 @@ from capability.ids import WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_WORK
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append, Write
-from mesh.features.landing.records import commit_in, landing_of, text_in, texts_in
+from mesh.features.landing.records import (
+    FORGE_TREE,
+    commit_in,
+    landing_of,
+    mapping_at,
+    text_in,
+    texts_in,
+)
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.args import LandingReceiptArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED, DELIVERED, OVERRIDE, REVIEWED
+from mesh.worknode.delivery import ATTESTED, DELIVERED, LANDED, OVERRIDE, REVIEWED
 from mesh.worknode.reading import log, read_fields
 from mesh.worknode.text import from_json, iso, to_json
 
@@ -73,6 +80,8 @@ class LandingStatus(StrEnum):
     FOUND = "found"
     #: A release that wrote no receipts landed it.
     NO_RECEIPT = "no_receipt"
+    #: Its pull request was merged, as a tree that has not passed a lander's check.
+    MERGED = "merged"
 
 
 def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArgs) -> Write:
@@ -141,9 +150,17 @@ def receipt_of(replica: Replica, task_id: WorknodeId) -> Receipt | None:
     landing = landing_of(replica, task_id)
     if landing is None:
         return None
-    matching = (r for r in receipts_of(replica, task_id) if r["commit"] == landing["commit"])
+    receipts, tree = receipts_of(replica, task_id), _forge_tree(replica, task_id)
+    if tree is not None:
+        # A forge makes a commit of its own, so only its tree can have been checked.
+        return next((r for r in reversed(receipts) if r["tree"] == tree), None)
+    matching = (r for r in receipts if r["commit"] == landing["commit"])
     # During a partition, one lander may find what another has checked and pushed.
     return min(matching, key=lambda receipt: receipt["found"], default=None)
+
+
+def _forge_tree(replica: Replica, task_id: WorknodeId) -> str | None:
+    return text_in(mapping_at(replica, task_id, LANDED).get(FORGE_TREE))
 
 
 def landing_status(replica: Replica, task_id: WorknodeId) -> LandingStatus | None:
@@ -154,8 +171,11 @@ def landing_status(replica: Replica, task_id: WorknodeId) -> LandingStatus | Non
     if landing["merged"] is None:
         return LandingStatus.NO_CHANGES
     receipt = receipt_of(replica, task_id)
+    is_passed = receipt is not None and receipt["outcome"] == "passed"
+    if not is_passed and _forge_tree(replica, task_id) is not None:
+        return LandingStatus.MERGED
     if receipt is None:
         return LandingStatus.NO_RECEIPT
     if receipt["found"]:
         return LandingStatus.FOUND
-    return LandingStatus.CHECKED if receipt["outcome"] == "passed" else LandingStatus.UNCHECKED
+    return LandingStatus.CHECKED if is_passed else LandingStatus.UNCHECKED

@@ -9,12 +9,17 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import UsageError
+from mesh.core.writes import SetRegister, Write
 from mesh.features.tasks.change import CHANGE
 from mesh.worknode.delivery import LAND, LANDED
 from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.text import Json, from_json, id_text, to_json
 
 COMMITS: Final = "commits"
+#: A key that only a landing by a forge has: the tree of its commit, or "" if that is unknown.
+FORGE_TREE: Final = "forge_tree"
+#: Released landers know nothing of pull requests, but skip the tasks of another repository.
+_NO_REPOSITORY: Final = "0" * 40
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 
@@ -24,7 +29,7 @@ class Target(TypedDict):
 
     `repository` identifies the repository by its first commit. `checked` is true if a test command
     will have to pass before the merge. `round` is the timestamp at which the completed task was
-    last reopened, or 0 if it never was.
+    last reopened, or 0 if it never was. With `pull_request`, only a merge on the forge lands it.
     """
 
     branch: str
@@ -34,6 +39,7 @@ class Target(TypedDict):
     #: The patterns of the files whose changes must wait for a person.
     protect: list[str]
     round: int
+    pull_request: bool
 
 
 class Change(TypedDict):
@@ -98,14 +104,28 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
     if (branch := text_in(stored.get("branch"))) is None:
         return None
     number, protect = stored.get("round"), stored.get("protect")
+    pull_request = stored.get("pull_request")
     return {
         "branch": branch,
         "via": text_in(stored.get("via")),
-        "repository": commit_in(stored.get("repository")),
+        "repository": commit_in(pull_request or stored.get("repository")),
+        "pull_request": bool(pull_request),
         "checked": stored.get("checked") is True,
         "protect": list(map(str, protect)) if isinstance(protect, list) else [],
         "round": abs(number) if type(number) is int else 0,
     }
+
+
+def target_write(task_id: WorknodeId, target: Target) -> Write:
+    stored: dict[str, object] = {key: it for key, it in target.items() if key != "pull_request"}
+    if target["pull_request"]:
+        stored |= {"repository": _NO_REPOSITORY, "pull_request": target["repository"] or True}
+    return SetRegister(task_id, NS_PLAIN, LAND, from_json(stored))
+
+
+def landing_key(task_id: WorknodeId, target: Target | None) -> str:
+    """Return what identifies a task's landing. It changes when the task is reopened."""
+    return id_text(task_id) + (f"/{target['round']}" if target and target["round"] else "")
 
 
 def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:

@@ -15,6 +15,8 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
+from mesh.features.landing.delivered import delivered_change
+from mesh.features.landing.pull_requests import describe, is_proposed, record_of
 from mesh.features.landing.records import Target, mapping_at, target_of, text_in
 from mesh.features.landing.role import has_lander
 from mesh.features.landing.target_state import target_state
@@ -29,6 +31,7 @@ from mesh.worknode.text import from_json, iso
 
 _WAITING: Final = "_waiting"
 TARGET_FAILING: Final = "target_failing"
+PULL_REQUEST: Final = "pull_request"
 #: A wait that should end by itself, such as an outage, needs a person after this long. A guess.
 LASTING_MS: Final = 30 * 60_000
 #: Landers look at the queue every few seconds, so after this long without a claim none is running.
@@ -117,14 +120,31 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms
         name = holder_name(context, claim)
         checking = wait("checking", f"{name} is landing it on {branch}", by=name)
         return {**checking, "since": iso(milliseconds(claim.hlc))}
+    if target["pull_request"] and (on_forge := _on_forge(context, task_id, wait("", ""))):
+        return on_forge
     is_mesh = target["via"] == "mesh"
     has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
     is_recent = node.now().wall_ms - delivered_ms < NO_LANDER_MS
     if has_role and (is_recent or _is_being_served(context, branch)):
         return wait("queued", f"it is in the queue of {branch}")
     command = f"mesh land {branch}{' --via mesh' if is_mesh else ''}"
+    command += " --pull-request --watch" if target["pull_request"] else ""
     command += " --check COMMAND" if target["checked"] else ""
     return wait("no_lander", f"no lander is running for {branch}", f"in a clone, run: {command}")
+
+
+def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
+    """Fill in *wait* for a delivery that is in its pull request, or cannot have one yet."""
+    replica = context.node.replica
+    delivery, record = current_delivery(replica, task_id), record_of(replica, task_id)
+    if record is not None and is_proposed(replica, task_id, delivery):
+        message, since = f"{describe(record)} {record['waits']}", iso(record["at_ms"])
+        wait = {**wait, "hint": record["url"], "needs_person": record["needs_person"]}
+        return {**wait, "code": PULL_REQUEST, "message": message, "since": since}
+    if delivery is not None and (after := delivered_change(context, task_id, delivery)["after"]):
+        names = ", ".join(other[:8] for other in after[:5])
+        return {**wait, "code": "queued", "message": f"its pull request waits for {names} to land"}
+    return None
 
 
 def _is_being_served(context: Context, branch: str) -> bool:

@@ -8,7 +8,7 @@ from typing import Final
 from capability.ids import WorknodeId
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
-from mesh.features.landing.waits import TARGET_FAILING
+from mesh.features.landing.waits import PULL_REQUEST, TARGET_FAILING
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.open_alerts import open_alerts
@@ -139,7 +139,7 @@ class _Groups:
             cause["message"] = _shortened(cause["message"])
         cause["needs_person"] |= wait["needs_person"]
         cause["since"] = min(filter(None, (cause["since"], wait["since"])), default=None)
-        is_unusual = code == "held" or code not in KINDS
+        is_unusual = code == "held" or code not in {*KINDS, PULL_REQUEST}
         cause["is_alert"] = code == TARGET_FAILING or (is_unusual and cause["needs_person"])
         if task is not None:
             cause["count"] += 1

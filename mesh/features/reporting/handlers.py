@@ -10,6 +10,7 @@ from mesh.core.errors import NotFound
 from mesh.features.access import audit as log_audit
 from mesh.features.landing import diff as patches
 from mesh.features.landing.receipts import LandingStatus
+from mesh.features.landing.waits import PULL_REQUEST
 from mesh.features.memory import messages
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.query import period_summary as summaries
@@ -178,7 +179,11 @@ async def inbox(context: Context, args: InboxArgs) -> list[messages.MessageView]
     if args["sent"] or args["node"]:
         return found
     replica, announced = context.node.replica, context.services.get(_Announced)
-    alerts = [cause for cause in await causes(context, replica.store.root) if cause["is_alert"]]
+    alerts = [
+        cause
+        for cause in await causes(context, replica.store.root)
+        if cause["is_alert"] or (cause["code"] == PULL_REQUEST and cause["needs_person"])
+    ]
     announced.readers = {c["key"]: announced.readers.get(c["key"], set()) for c in alerts}
     unread = [c for c in alerts if caller_name(context) not in announced.readers[c["key"]]]
     for cause in () if args["keep"] else unread:

@@ -7,6 +7,7 @@ from typing import Literal, TypedDict, assert_never
 
 from capability.ids import WorknodeId
 from mesh.features.agents.usage import runs_of
+from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import LandingStatus, Receipt, landing_status, receipt_of
 from mesh.features.landing.records import landing_of
 from mesh.replica.replica import Replica
@@ -36,12 +37,14 @@ class Outcome(TypedDict):
 
     landing: LandingView | None
     flags: list[Flag]
+    pull_request: PullRequestView | None
 
 
 def outcome_of(replica: Replica, task_id: WorknodeId) -> Outcome:
     landing, status = landing_of(replica, task_id), landing_status(replica, task_id)
+    pull = pull_request_of(replica, task_id)
     if landing is None or status is None:
-        return {"landing": None, "flags": list(_run_flags(replica, task_id))}
+        return {"landing": None, "flags": list(_run_flags(replica, task_id)), "pull_request": pull}
     branch, receipt = landing["branch"], receipt_of(replica, task_id)
     if status is LandingStatus.NO_CHANGES:
         receipt = None
@@ -53,7 +56,7 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> Outcome:
         "receipt": receipt,
     }
     flags = [*_landing_flags(replica, task_id, receipt), *_run_flags(replica, task_id)]
-    return {"landing": view, "flags": flags}
+    return {"landing": view, "flags": flags, "pull_request": pull}
 
 
 def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str:
@@ -66,6 +69,8 @@ def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str
             return "no changes"
         case LandingStatus.NO_RECEIPT:
             return f"landed on {branch}, no receipt"
+        case LandingStatus.MERGED:
+            return f"merged into {branch} on the forge; no receipt covers that tree"
         case LandingStatus.FOUND:
             has_passed = receipt is not None and receipt["outcome"] == "passed"
             return f"found on {branch} unchecked{', then passed' if has_passed else ''}"

@@ -7,6 +7,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.features.index.subtrees import inside
 from mesh.features.landing import queue
+from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.records import Target, target_of
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.role import VIA_MESH
@@ -33,6 +34,7 @@ class QueueItem(WorknodeRef):
 
     is_repair: bool
     wait: Wait | None
+    pull_request: PullRequestView | None
 
 
 class Queue(TypedDict):
@@ -79,7 +81,8 @@ async def _queue(context: Context, key: _Key, tasks: list[WorknodeId]) -> Queue:
     for task in tasks[:LISTED_MAX]:
         found, repairs = waits.of(task), is_repair(replica, task, branch)
         wait = None if found is None else found.wait
-        items.append({**reference(replica, task), "is_repair": repairs, "wait": wait})
+        named, pull = reference(replica, task), pull_request_of(replica, task)
+        items.append({**named, "is_repair": repairs, "wait": wait, "pull_request": pull})
         await slices.next()
     state = target_state(context, repository, branch)
     return {

@@ -15,7 +15,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
-from mesh.features.landing.waits import LASTING_MS, wait_of
+from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.gates import missing_verdicts
 from mesh.features.policy.objections import objections_to
@@ -164,6 +164,8 @@ class Waits:
                 "hint": hint,
                 "needs_person": True,
             }
+        if wait is not None and wait["code"] == PULL_REQUEST:
+            return Found({**wait}, f"{wait['hint']} {wait['message']}")
         if wait is not None and target is not None:
             return Found({**wait}, target_subject(target["repository"], target["branch"]))
         return self._in_review(task) if stage is Stage.REVIEW else None

@@ -6,6 +6,7 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs.landing_policy import POLICY_STEPS
+from mesh.operations.specs.pull_requests import PULL_REQUEST_STEPS
 
 _PACKAGE: Final = "mesh.features.landing"
 _NAME_BYTES_MAX: Final = 256
@@ -132,6 +133,7 @@ _STEPS: Final = (
         _REPOSITORY,
         _text("target", "The branch that the task's work must be merged into."),
         _VIA,
+        _flag("pull_request", "The work must land through a pull request."),
         Argument(
             "protect", "texts", default=(), bytes_max=1_024, help="The worker's --protect patterns."
         ),
@@ -187,6 +189,7 @@ _STEPS: Final = (
         _BRANCH,
         _REPOSITORY,
         _VIA,
+        _flag("pull_request", "List those that are to be put into a pull request now."),
         _text(
             "instead_of",
             (
@@ -426,4 +429,6 @@ _STEPS: Final = (
     ),
 )
 
-FAMILY: Final = Family("landing", "Git", (_DIFF, _LINK, *_STEPS, *POLICY_STEPS))
+FAMILY: Final = Family(
+    "landing", "Git", (_DIFF, _LINK, *_STEPS, *POLICY_STEPS, *PULL_REQUEST_STEPS)
+)

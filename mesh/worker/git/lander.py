@@ -61,6 +61,8 @@ class Lander:
     jobs: int = 1
     counts: Counter[str] = field(factory=Counter)
     obstacles: dict[str, MeshError] = field(factory=dict)
+    #: Delivered commits that have landed without a trace in the target's history.
+    merged_elsewhere: frozenset[str] = frozenset()
     _watch_at_s: float | None = None
 
     @property
@@ -70,6 +72,11 @@ class Lander:
     @property
     def repository(self) -> Repository:
         return self.remote.repository
+
+    @property
+    def is_expecting(self) -> bool:
+        """Whether something outside the queue is running, after which there may be work."""
+        return False
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
         queue = client.call("landing_queue", self.target.selection)
@@ -147,10 +154,13 @@ class Lander:
             entry = self.target.schedule.next(entries, active, tried, time.monotonic())
         return None if entry is None else queue[entries.index(entry)]
 
+    def _take_turn(self, judge: TargetJudge, delivery: QueuedDelivery) -> str:
+        return TurnRunner(judge, delivery).run()
+
     def _try(self, judge: TargetJudge, delivery: QueuedDelivery) -> bool:
         """Take a turn; return whether the delivery has left the queue."""
         try:
-            outcome = TurnRunner(judge, delivery).run()
+            outcome = self._take_turn(judge, delivery)
         except OSError as error:
             failure = LocalError(f"the lander failed: {error}", hint="check its machine's disk")
             self._block(judge.client, delivery, failure)

@@ -54,12 +54,16 @@ class LandingJob:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
         self._delete_landed_branches(client, self.lander.remote)
         may_land = set(waiting) - set(self.lander.obstacles)
-        return is_moving or (bool(may_land) and now_s < self._stall_deadline_s)
+        return (
+            is_moving
+            or self.lander.is_expecting
+            or (bool(may_land) and now_s < self._stall_deadline_s)
+        )
 
     def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
         """Delete the local branches of tasks that this clone worked on, once they are merged."""
         repository, worked = self.repository, self.repository.references(f"{WORKED}/")
-        state = f"{self._queue} {worked}"
+        state = f"{self._queue} {worked} {sorted(self.lander.merged_elsewhere)}"
         if not worked or state == self._swept:
             return
         self._swept = state
@@ -67,7 +71,7 @@ class LandingJob:
             tip = remote.fetch(client)
         except MeshError:
             return
-        rewritten = rewritten_deliveries(repository, tip)
+        rewritten = rewritten_deliveries(repository, tip) | self.lander.merged_elsewhere
         for reference in repository.references("refs/heads/mesh/"):
             task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
             if f"{WORKED}/{task}" in worked:

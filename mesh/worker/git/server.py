@@ -168,9 +168,9 @@ class ServerRemote:
             self._blameless.add(tree)
         raise TargetRefused(
             f"the push to {self.branch} was refused: {refusal}",
-            hint="if the branch is protected, land on an integration branch and open a pull "
-            f"request from it: `mesh land integration --instead-of {self.branch}` for the waiting "
-            "tasks, and `--land integration` for workers",
+            hint="if the branch is protected, add --pull-request; or land on an integration "
+            f"branch: `mesh land integration --instead-of {self.branch}` for the waiting tasks, "
+            "and `--land integration` for workers",
         )
 
     # -- whose fault a refusal is ----------------------------------------------------------------

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import shutil
 import time
+from collections.abc import Mapping
 from typing import Final
 
-from attrs import define
+from attrs import define, field
 
 from mesh.core.errors import Unavailable
 from mesh.worker.git import failures
@@ -32,6 +33,8 @@ class ServerLink:
 
     repository: Repository
     via: str
+    #: Variables that only the commands which reach the server get.
+    secrets: Mapping[str, str] = field(factory=dict, repr=False, kw_only=True)
     _retry_at_s: float = 0.0
     _failure: Unavailable | None = None
 
@@ -122,8 +125,9 @@ class ServerLink:
             began_s, failure = time.monotonic(), self._failure
             if failure is not None and began_s < self._retry_at_s:
                 raise type(failure)(failure.message, hint=failure.hint)
+            git = self.repository.git.using(**self.secrets)
             try:
-                result = self.repository.git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
+                result = git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
             except Unavailable as error:
                 result = Result(128, "", error.message)
             if result.code == 128 and not failures.is_refusal(result):

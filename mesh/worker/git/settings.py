@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -121,7 +122,11 @@ class GitSettings:
         return Lander(target, shell, open_merger, check, self.check_jobs)
 
     def workspace(
-        self, folder: Path, shell: Shell, under: str | None
+        self,
+        folder: Path,
+        shell: Shell,
+        under: str | None,
+        to_writer: Callable[[Lander], Lander] | None = None,
     ) -> tuple[Workspace, LandingJob | None]:
         """Build the workspace of a worker that was started in *folder*, and its landing job."""
         if not self.uses_worktrees:
@@ -136,6 +141,8 @@ class GitSettings:
         if self.branch is None:
             return workspace, None
         lander = self.lander(repository, shell, under=under)
+        if to_writer is not None:
+            lander, workspace.needs_pull_request = to_writer(lander), True
         workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
         workspace.stacks = self.stack
         workspace.protect = self.protect

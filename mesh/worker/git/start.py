@@ -124,7 +124,8 @@ def _on_target(
         if other["is_stacked"] or other["landed_on"] == remote.branch
     ]
     foreign = [tip, *(other["commit"] for other in bases)]
-    additions = [Addition(tip, f"Merge {remote.branch}"), *map(_merge_of, bases)]
+    additions = [*_added_by_people(remote, starting_point), Addition(tip, f"Merge {remote.branch}")]
+    additions += map(_merge_of, bases)
     carried = [other for other in prerequisites if other not in bases]
     additions += _carried(repository, carried, foreign, earlier)
     if earlier is None:
@@ -147,6 +148,15 @@ def _on_target(
         return Start(branch, earlier, additions, foreign, earlier)
     replay = Addition(change, one_line(branch.title) or "Earlier work", is_committed=not is_refused)
     return Start(branch, tip, [*additions, replay], foreign, earlier)
+
+
+def _added_by_people(remote: Remote, starting_point: StartingPoint) -> Iterator[Addition]:
+    """Yield the head of the task's pull request, if it is more than the last delivery."""
+    record = starting_point.get("pull_request")
+    if record is not None and remote.repository.is_branch_name(record["branch"]):
+        head = remote.repository.resolve(f"refs/remotes/{remote.via}/{record['branch']}")
+        if head is not None and head != record["own"]:
+            yield Addition(head, "Merge the commits that were added to the pull request")
 
 
 def _carried(

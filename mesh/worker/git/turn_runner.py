@@ -17,6 +17,7 @@ from mesh.worker.git.remote import ChangeRefused, Remote
 from mesh.worker.git.target import TargetJudge, command_of, quoted
 from mesh.worker.git.task_branch import name_files
 from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, mask
@@ -253,11 +254,24 @@ class TurnRunner:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
         self._attach_run()
         require_unprotected(self._client, delivery, self._vetted.files, self.judge.target.protect)
-        worktree = merger.open_for_push(self._merge)
+        worktree = self._open_for_push()
         outcome = "passed" if merger.check else "unchecked"
         names = [valid_unicode(name) for name in flagged[:_FILES_MAX]] if merger.check else []
         self._client.call("landing_sync", {})
         self._write_receipt(self._merge, outcome=outcome, flaky=is_flaky, check_files=names)
+        return self._send(worktree, is_flaky=is_flaky, check_files=names)
+
+    def _open_for_push(self) -> Worktree | None:
+        return self.judge.merger.open_for_push(self._merge)
+
+    def _send(
+        self,
+        worktree: Worktree | None,
+        *,
+        is_flaky: bool,
+        check_files: list[str],  # noqa: ARG002 - for pull requests
+    ) -> steps.Event | str:
+        merger, delivery, remote = self.judge.merger, self.delivery, self._remote
         try:
             if not remote.push(
                 self._client, self._merge, onto=self._tip, worktree=worktree, task=delivery["id"]

@@ -48,6 +48,7 @@ class GitWorkspace:
     remote: Remote | None = None
     is_checked: bool = False
     protect: tuple[str, ...] = ()
+    needs_pull_request: bool = False
     stacks: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
@@ -87,6 +88,7 @@ class GitWorkspace:
         if (remote := self.remote) is not None:
             arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
             arguments["protect"] = list(self.protect) or None
+            arguments["pull_request"] = self.needs_pull_request or None
         starting_point = client.call("change_begin", arguments)
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)

@@ -10,6 +10,7 @@ const LANDINGS = {
   no_changes: ['no changes', 'plain'],
   found: ['found unchecked', 'warn'],
   no_receipt: ['no receipt', 'plain'],
+  merged: ['merged on the forge', 'plain'],
 };
 const FLAG_TONES = { despite_cancellation: 'bad', check_failed: 'bad' };
 
@@ -27,19 +28,26 @@ export const landingCounts = (landings) => Object.entries(landings)
 export const flagList = (flags = []) => flags.length > 0 && h('ul.flags', {},
   flags.map(({ code, message }) => h('li', { 'data-tone': FLAG_TONES[code] ?? 'warn' }, sentence(message))));
 
+const external = (href, text) => h('a', { href, target: '_blank', rel: 'noopener noreferrer' }, text);
+
+/** A link to a pull request, and its state. The node passes on only web addresses. */
+const pullRequest = ({ number, url, state, ci, review }) => h('p.meta', {},
+  external(url, `Pull request #${number}`), ` · ${state} · CI: ${ci} · review: ${review.replaceAll('_', ' ')}`);
+
 /** The reason of a wait and its next step. A server's refusal may have several lines. */
 export const waitText = ({ message, hint }) => [
   h('p.wait', {}, message),
-  hint && h('p.meta', {}, '→ ', hint),
+  hint && h('p.meta', {}, '→ ', /^https?:\/\/\S+$/.test(hint) ? external(hint, hint) : hint),
 ];
 
 /** The landing of a task with its receipt, and its flags. */
-export function outcome({ landing, flags }) {
-  if (!landing && !flags?.length) return null;
+export function outcome({ landing, flags, pull_request: pull }) {
+  if (!landing && !flags?.length && !pull) return null;
   const receipt = landing?.receipt;
-  const tone = flags.some(({ code }) => code in FLAG_TONES) ? 'bad' : flags.length ? 'warn' : LANDINGS[landing.status]?.[1];
+  const tone = flags.some(({ code }) => code in FLAG_TONES) ? 'bad' : flags.length ? 'warn' : LANDINGS[landing?.status]?.[1];
   return h('section.callout', { 'data-key': 'outcome', 'data-tone': tone },
     landing && h('h3', {}, sentence(landing.summary), landing.status !== 'no_changes' && h('code.meta', {}, landing.commit.slice(0, 10))),
+    pull && pullRequest(pull),
     receipt && h('p.meta', {},
       receipt.command && [h('code', {}, receipt.command), ` ${receipt.outcome} · `], `${receipt.by}, `, time(receipt.at),
       receipt.approvals.map(({ kind, by }) => ` · ${kind} by ${by}`)),

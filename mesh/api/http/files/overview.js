@@ -115,12 +115,14 @@ function inbox(causes, questions, reviews, stuck, under) {
   const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
   const obstacles = causes.filter(isObstacle);
   const isWorker = ({ code }) => code === 'worker_paused';
+  const isPull = ({ code }) => code === 'pull_request';
   const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
   const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
   const groups = [
-    ['Obstacles', obstacles.filter((cause) => !isWorker(cause)), causeItem],
+    ['Obstacles', obstacles.filter((cause) => !isWorker(cause) && !isPull(cause)), causeItem],
     ['Questions', questions, questionItem],
     ['Reviews', forPeople, reviewItem],
+    ['Pull requests', obstacles.filter(isPull), pullItem],
     ['Conflicts', conflicted(under), conflictItem],
     ['Paused workers', obstacles.filter(isWorker), causeItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
@@ -156,6 +158,8 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
 const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), taskLink(task),
   h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
   h('p.summary', {}, 'The description has conflicting edits.'));
+
+const pullItem = (cause) => item(`cause ${cause.key}`, stageIcon('review', { 'aria-hidden': 'true' }), taskLink(cause.tasks[0]), null, waitText(cause));
 
 const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(cause.code.endsWith('paused') ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
   [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],

@@ -42,5 +42,5 @@ function row(task, index) {
       h('div.line', {}, taskLink(task), task.is_repair && tag('repair', 'accent'),
         wait && h('span.meta', {}, isChecking ? `${wait.by}, started ` : wait.since && 'began ', wait.since && time(wait.since))),
       isObstacle && waitText(wait)),
-    wait && tag(sentence(wait.code.replaceAll('_', ' ')), isChecking ? 'accent' : wait.needs_person ? 'bad' : 'plain'));
+    wait && tag(sentence(wait.code.replaceAll('_', ' ')), isChecking ? 'accent' : wait.needs_person ? (wait.code === 'pull_request' ? 'warn' : 'bad') : 'plain'));
 }

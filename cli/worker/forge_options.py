@@ -1,0 +1,116 @@
+"""The options of `mesh work` and `mesh land` for pull requests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+from click.core import ParameterSource
+
+from cli.worker.repository_option import RepositoryOption
+from mesh.core.errors import MeshError, Precondition, UsageError
+from mesh.worker.connection import Connection
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.remote import VIA_MESH
+
+if TYPE_CHECKING:
+    from mesh.worker.forge.settings import ForgeSettings
+    from mesh.worker.forge.writer import Writer
+
+_POLL_S: Final = 30
+_NAMES: Final = ("pull_request", "merge", "issues", "forge_url", "forge_poll")
+
+
+def forge_options(command: Callable[..., Any]) -> Any:
+    """Add the options for pull requests to *command*."""
+    for option in (
+        click.option(
+            "--forge-poll",
+            cls=RepositoryOption,
+            type=click.FloatRange(0.1, 3_600),
+            default=_POLL_S,
+            show_default=True,
+            metavar="SECONDS",
+            help="Read the forge this often.",
+        ),
+        click.option(
+            "--forge-url",
+            cls=RepositoryOption,
+            metavar="URL",
+            help="The repository's web page, if it does not follow from the git remote.",
+        ),
+        click.option(
+            "--issues",
+            cls=RepositoryOption,
+            metavar="LABEL",
+            help="Make a task of each issue that someone with write access gives this label.",
+        ),
+        click.option(
+            "--merge/--no-merge",
+            cls=RepositoryOption,
+            help="Merge a pull request once its CI has passed and the forge's rules allow it.",
+        ),
+        click.option(
+            "--pull-request/--no-pull-request",
+            cls=RepositoryOption,
+            help="Land through pull requests on GitHub, Gitea or Forgejo. The token is in "
+            "GH_TOKEN or GITEA_TOKEN.",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def take_forge_settings(
+    options: dict[str, Any], *, take_over: bool = False
+) -> ForgeSettings | None:
+    """Remove these options from *options*. With --pull-request, withhold the tokens from now on."""
+    is_wanted, merge, label, url, poll_s = map(options.pop, _NAMES)
+    source = click.get_current_context().get_parameter_source
+    typed = [name for name in _NAMES if source(name) is ParameterSource.COMMANDLINE]
+    if not is_wanted:
+        for name in ("merge", "issues", "forge_url"):
+            if name in typed and {"merge": merge, "issues": label, "forge_url": url}[name]:
+                raise UsageError(
+                    f"--{name.replace('_', '-')} needs --pull-request", hint="add --pull-request"
+                )
+        return None
+    if "pull_request" not in typed and (options["branch"] is None or options["via"] == VIA_MESH):
+        return None
+    if options["branch"] is None:
+        raise UsageError("--pull-request needs a target", hint="name one: --land BRANCH")
+    if label and ("," in label or not label.strip() or len(label.encode()) > 200):
+        raise UsageError(
+            f"{label!r:.60} is not one label", hint="name one label, without a comma: --issues mesh"
+        )
+    from mesh.worker.forge import settings  # noqa: PLC0415 - loads urllib and ssl
+
+    return settings.ForgeSettings(
+        variables=settings.withhold_tokens(),
+        url=url or None,
+        poll_s=poll_s,
+        merge=merge,
+        label=label.strip() if label else None,
+        take_over=take_over,
+    )
+
+
+def start_writer(
+    settings: ForgeSettings, connection: Connection, lander: Lander, *, needs_token: bool
+) -> Writer:
+    """Return the lander of --pull-request. It gives up its duties when the command ends."""
+    writer = settings.writer(lander)
+    hint = "set GH_TOKEN for GitHub, or GITEA_TOKEN for Gitea and Forgejo"
+    if writer.connect is None:
+        if needs_token:
+            raise Precondition("this machine has no token for the forge", hint=hint)
+        connection.note(f"without a token, another machine must open the pull requests — {hint}")
+    else:
+        try:
+            writer.connect().identity()
+        except MeshError as error:
+            if not error.retryable:
+                raise
+    click.get_current_context().call_on_close(lambda: writer.resign(connection))
+    return writer

@@ -1,0 +1,42 @@
+"""The task of an issue."""
+
+from __future__ import annotations
+
+from capability.ids import CLASS_SHARED, worknode_id
+from capability.ops import NS_PLAIN
+from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.landing.pull_requests import ISSUE, IssueLink, issue_of
+from mesh.features.landing.records import require_commit
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.operations.args import IssueTaskArgs
+from mesh.operations.context import Context
+from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import from_json
+
+
+async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
+    """Nothing changes unless the labelling is a new one. Two writers create the same task."""
+    replica, key = context.node.replica, f"issue {args['key']}".encode()
+    parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    task = (
+        resolve(replica, args["node"]) if args["node"] else worknode_id(parent, CLASS_SHARED, key)
+    )
+    writes: list[Write] = []
+    if not replica.store.exists(task):
+        writes.append(Create(parent, "task", shared_key=key))
+    elif (known := issue_of(replica, task)) and known["event"] == args["event"]:
+        return reference(replica, task)
+    elif replica.store.task_state(task).is_ended:
+        writes.append(SetRegister(task, *STATUS, "pending"))
+    fields = {
+        "title": args["title"],
+        "description": args["description"],
+        "created_by": args["author"],
+        REPOSITORY: require_commit(args["repository"]),
+        ISSUE: {key: value for key, value in args.items() if key in IssueLink.__annotations__},
+    }
+    writes += [SetRegister(task, NS_PLAIN, name, from_json(it)) for name, it in fields.items()]
+    await context.submit(writes)
+    return reference(replica, task)

@@ -1,0 +1,212 @@
+"""The operations by which a writer follows pull requests. Returns are in `automation`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN
+from mesh.core.errors import Conflict
+from mesh.core.writes import AddToSet, Append, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
+from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.landing.pull_requests import (
+    IssueLink,
+    PullRequestRecord,
+    is_proposed,
+    issue_of,
+    record_of,
+    record_write,
+)
+from mesh.features.landing.records import (
+    COMMITS,
+    FORGE_TREE,
+    Landing,
+    commit_in,
+    describe,
+    is_same_repository,
+    landing_key,
+    require_commit,
+    target_of,
+    target_write,
+    text_in,
+)
+from mesh.features.landing.waits import Wait, clear_writes, lander_claim, wait_of
+from mesh.features.query.listing import WorknodeRef, reference
+from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.results import BODY
+from mesh.features.tasks.review import accept_delivery, release_delivery
+from mesh.operations.args import (
+    PullRequestBriefArgs,
+    PullRequestMergedArgs,
+    PullRequestRecordArgs,
+    PullRequestTasksArgs,
+)
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION, RESULT
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import short_id
+from mesh.worknode.reading import read_fields
+from mesh.worknode.resolve import by_prefix, resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import from_json, node_of, to_json
+
+#: A copy of the delivery that the pull request has. It may be merged after it was returned.
+_PROPOSED: Final = "_proposed"
+
+
+class ForgeTask(WorknodeRef):
+    """
+    A task that has a pull request or an issue. An archived one is in the stage `cancelled`.
+
+    Attributes:
+        key: As in the merge queue.
+        commit: That of its current delivery, which the pull request has if `is_proposed`.
+        is_claimed: Someone other than the caller has claimed it.
+    """
+
+    key: str
+    target: str | None
+    stage: Stage | None
+    is_claimed: bool
+    is_proposed: bool
+    commit: str | None
+    pull_request: PullRequestRecord | None
+    issue: IssueLink | None
+    wait: Wait | None
+
+
+class PullRequestBrief(TypedDict):
+    """What a pull request says about its task; `summary` is the agent's."""
+
+    description: str
+    acceptance: str
+    summary: str
+    usage: Usage
+    pull_request: PullRequestRecord | None
+    issue: IssueLink | None
+
+
+async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]:
+    """Cost: O(open tasks)."""
+    replica, slices = context.node.replica, TimeSlices(context.node)
+    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    named = dict.fromkeys(t for name in args["named"] for t in by_prefix(replica.store, name)[:2])
+    found = []
+    for task in filter(context.can_see, dict.fromkeys([*named, *context.node.tasks.open()])):
+        await slices.next()
+        if task in named or record_of(replica, task) or issue_of(replica, task):
+            target, path = target_of(replica, task), lineage(replica.store, task)
+            linked = text_in(read_fields(replica, task).register(NS_PLAIN, REPOSITORY))
+            is_archived = replica.store.root not in path
+            if (under in path or is_archived) and is_same_repository(
+                target["repository"] if target else linked, args["repository"]
+            ):
+                found.append(_task(context, task, is_archived=is_archived))
+    return found
+
+
+def _task(context: Context, task_id: WorknodeId, *, is_archived: bool) -> ForgeTask:
+    node, replica = context.node, context.node.replica
+    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+    claim = lander_claim(context, task_id)
+    return {
+        **reference(replica, task_id),
+        "key": landing_key(task_id, target),
+        "target": None if target is None else target["branch"],
+        "stage": Stage.CANCELLED if is_archived else node.tasks.stage(task_id, node.now().wall_ms),
+        "is_claimed": claim is not None and not Caller.of(context).has_made(replica, claim),
+        "is_proposed": is_proposed(replica, task_id, delivery),
+        "commit": commit_in(delivery.document.get("commit")) if delivery else None,
+        "pull_request": record_of(replica, task_id),
+        "issue": issue_of(replica, task_id),
+        "wait": wait_of(context, task_id),
+    }
+
+
+async def brief(context: Context, args: PullRequestBriefArgs) -> PullRequestBrief:
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+
+    def text(item: WorknodeId, name: str) -> str:
+        return text_in(read_fields(replica, item).register(NS_PLAIN, name)) or ""
+
+    document = node_of(read_fields(replica, task_id).register(NS_PLAIN, RESULT))
+    return {
+        "description": text(task_id, "description"),
+        "acceptance": text(task_id, "acceptance_criteria"),
+        "summary": text(task_id, RESULT) if document is None else text(document, BODY),
+        "usage": total_usage(counted_runs(replica, task_id)),
+        "pull_request": record_of(replica, task_id),
+        "issue": issue_of(replica, task_id),
+    }
+
+
+async def record(context: Context, args: PullRequestRecordArgs) -> WorkView:
+    replica = context.node.replica
+    task_id, changes = resolve(replica, args["node"]), dict(args["fields"])
+    delivery, target = current_delivery(replica, task_id), target_of(replica, task_id)
+    holder, writes = replica.store.task_state(task_id).holder, list[Write]()
+    if target is not None and not target["pull_request"]:
+        writes.append(target_write(task_id, {**target, "pull_request": True}))
+    is_delivered = delivery is not None and delivery.document.get("commit") == args["delivered"]
+    if delivery is not None and args["delivered"] and is_delivered:
+        changes |= {"attempt": delivery.attempt, "delivered": args["delivered"]}
+        stored = read_fields(replica, task_id).register(NS_PLAIN, DELIVERED)
+        writes += [SetRegister(task_id, NS_PLAIN, _PROPOSED, stored)]
+        writes += clear_writes(context, task_id)
+    writes.append(record_write(context, task_id, changes))
+    if args["delivered"] and holder and Caller.of(context).has_made(replica, holder):
+        await release_delivery(context, task_id, *writes)
+    else:
+        await context.submit(writes)
+    return work_view(context, task_id)
+
+
+async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
+    """Record a merge on the forge, also of a task that has since been returned or stopped."""
+    replica = context.node.replica
+    task_id = resolve(replica, args["node"])
+    state, claim = replica.store.task_state(task_id), lander_claim(context, task_id)
+    is_claimed = claim is not None and not Caller.of(context).has_made(replica, claim)
+    stored = record_of(replica, task_id)
+    if stored is None or state.result is not None or is_claimed:
+        short = short_id(replica, task_id)
+        raise Conflict(f"task {short} does not wait for a merge", hint=f"see: mesh show {short}")
+    delivery = current_delivery(replica, task_id)
+    if delivery is None or state.is_ended or state.status == "blocked":
+        await context.submit(list(_delivery_writes(context, task_id)))
+    landing: Landing = {
+        "branch": args["branch"],
+        "commit": require_commit(args["commit"]),
+        "merged": require_commit(args["head"]),
+        "term": None,
+    }
+    writes: list[Write] = [
+        AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)),
+        record_write(context, task_id, {"state": "merged", "head": args["head"]}),
+    ]
+    later = delivery and commit_in(delivery.document.get("commit"))
+    if later and stored["delivered"] not in {None, later}:
+        text = (
+            f"Pull request #{stored['number']} was merged without commit {later[:12]}, the latest "
+            "delivery. That commit stays on the task's branch."
+        )
+        writes.append(Append(task_id, NS_COMMENT, "comments", from_json({"text": text})))
+    tree = require_commit(args["tree"]) if args["tree"] else ""
+    await accept_delivery(context, task_id, *writes, landed={**landing, FORGE_TREE: tree})
+    return work_view(context, task_id)
+
+
+def _delivery_writes(context: Context, task_id: WorknodeId) -> Iterable[Write]:
+    """Yield the writes that make the pull request's delivery the current one again."""
+    fields = read_fields(context.node.replica, task_id)
+    stored = fields.register(NS_PLAIN, _PROPOSED) or fields.register(NS_PLAIN, DELIVERED)
+    yield SetRegister(task_id, *STATUS, "in_progress")
+    yield SetRegister(task_id, NS_PLAIN, QUESTION, None)
+    if isinstance(document := to_json(stored), dict):
+        yield SetRegister(task_id, NS_PLAIN, DELIVERED, stored)
+        yield AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, from_json(document.get("attempt")))

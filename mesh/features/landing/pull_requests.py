@@ -1,0 +1,162 @@
+"""
+What a task records of its pull request, and of the issue that it came from.
+
+Only the forge knows the true state. The record is what the writer last saw, and what it has already
+passed on to an agent.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Final, TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.writes import SetRegister, Write
+from mesh.features.landing.records import commit_in, mapping_at, text_in, texts_in
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import Delivery, reopened_hlc
+from mesh.worknode.text import Json, from_json
+
+ISSUE: Final = "_issue"
+_RECORD: Final = "_pull_request"
+_URL: Final = re.compile(r"https?://[!-~]{1,2000}")
+
+
+class PullRequestView(TypedDict):
+    """
+    A task's pull request, for people.
+
+    Attributes:
+        state: `open`, `closed` or `merged`.
+        ci: `none`, `pending`, `stopped`, `failed` or `passed`.
+        review: `none`, `changes_requested` or `approved`.
+    """
+
+    number: int
+    url: str
+    state: str
+    ci: str
+    review: str
+
+
+class PullRequestRecord(PullRequestView):
+    """
+    The writer's whole record.
+
+    Attributes:
+        attempt: That of the delivery which the pull request has; `delivered` is its commit.
+        own: That delivery as it was pushed. Any other `head` has commits that people added.
+        head_at_ms: When `head` was first seen.
+        waits: What it waits for, in words.
+        seen: Keys of the feedback that has been returned or excused.
+        rounds: Returns for CI or reviews since a person last answered.
+    """
+
+    branch: str
+    attempt: int
+    delivered: str | None
+    own: str | None
+    head: str | None
+    head_at_ms: int
+    at_ms: int
+    waits: str
+    needs_person: bool
+    seen: list[str]
+    rounds: int
+
+
+class IssueLink(TypedDict):
+    """The issue that a task came from, and the `event` in which it was given the `label`."""
+
+    number: int
+    url: str
+    label: str
+    event: str
+
+
+def _stored(replica: Replica, task_id: WorknodeId) -> Mapping[str, Json]:
+    """Return the record, unless the task was completed and reopened after it."""
+    stored = mapping_at(replica, task_id, _RECORD)
+    is_current = stored and stored.get("round") == reopened_hlc(replica.store.task_state(task_id))
+    return stored if is_current else {}
+
+
+def _count(value: Json) -> int:
+    return value if type(value) is int and 0 <= value < 2**48 else 0
+
+
+def _url(value: Json) -> str:
+    return value if isinstance(value, str) and _URL.fullmatch(value) else ""
+
+
+def pull_request_of(replica: Replica, task_id: WorknodeId) -> PullRequestView | None:
+    stored = _stored(replica, task_id)
+    if not (number := _count(stored.get("number"))):
+        return None
+    return {
+        "number": number,
+        "url": _url(stored.get("url")),
+        "state": text_in(stored.get("state")) or "open",
+        "ci": text_in(stored.get("ci")) or "none",
+        "review": text_in(stored.get("review")) or "none",
+    }
+
+
+def record_of(replica: Replica, task_id: WorknodeId) -> PullRequestRecord | None:
+    if (view := pull_request_of(replica, task_id)) is None:
+        return None
+    stored = _stored(replica, task_id)
+    return {
+        **view,
+        "branch": text_in(stored.get("branch")) or "",
+        "attempt": _count(stored.get("attempt")),
+        "delivered": commit_in(stored.get("delivered")),
+        "own": commit_in(stored.get("own")),
+        "head": commit_in(stored.get("head")),
+        "head_at_ms": _count(stored.get("head_at_ms")),
+        "at_ms": _count(stored.get("at_ms")),
+        "waits": text_in(stored.get("waits")) or "waits for CI",
+        "needs_person": stored.get("needs_person") is True,
+        "seen": texts_in(stored.get("seen")),
+        "rounds": _count(stored.get("rounds")),
+    }
+
+
+def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Json]) -> Write:
+    replica, now_ms = context.node.replica, context.node.now().wall_ms
+    stored = _stored(replica, task_id)
+    value = {**stored, **changes, "round": reopened_hlc(replica.store.task_state(task_id))}
+    value["at_ms"] = now_ms
+    if value.get("head") != stored.get("head"):
+        value["head_at_ms"] = now_ms
+    return SetRegister(task_id, NS_PLAIN, _RECORD, from_json(value))
+
+
+def is_proposed(replica: Replica, task_id: WorknodeId, delivery: Delivery | None) -> bool:
+    """Return whether *delivery* is the one that the task's pull request has."""
+    record = record_of(replica, task_id)
+    return (
+        record is not None
+        and delivery is not None
+        and (record["attempt"], record["delivered"])
+        == (delivery.attempt, delivery.document.get("commit"))
+    )
+
+
+def issue_of(replica: Replica, task_id: WorknodeId) -> IssueLink | None:
+    stored = mapping_at(replica, task_id, ISSUE)
+    if not (number := _count(stored.get("number"))):
+        return None
+    label, event = str(stored.get("label")), str(stored.get("event"))
+    return {"number": number, "url": _url(stored.get("url")), "label": label, "event": event}
+
+
+def describe(view: PullRequestView) -> str:
+    """Return a line such as `pull request #7 (CI passed, approved)`."""
+    ci = "no CI" if view["ci"] == "none" else f"CI {view['ci']}"
+    review = "not reviewed" if view["review"] == "none" else view["review"].replace("_", " ")
+    closed = "closed, " if view["state"] == "closed" else ""
+    return f"pull request #{view['number']} ({closed}{ci}, {review})"

@@ -1,0 +1,116 @@
+"""Finding the forge of a git remote, and this machine's token for it."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Final
+from urllib.parse import unquote, urlsplit
+
+from attrs import frozen
+
+from mesh.core.errors import UsageError
+from mesh.worker.forge.gitea import Gitea
+from mesh.worker.forge.github import GitHub
+from mesh.worker.forge.http import Http
+from mesh.worker.forge.protocol import Forge, ForgeDown, ForgeRefused, TokenRefused
+
+_GITHUB: Final = ("GH_TOKEN", "GITHUB_TOKEN")
+_ENTERPRISE: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN", *_GITHUB)
+_GITEA: Final = ("GITEA_TOKEN", "FORGEJO_TOKEN")
+#: The environment variables that may hold a token.
+TOKEN_VARIABLES: Final = (*_ENTERPRISE, *_GITEA)
+_SCP_LIKE: Final = re.compile(r"(?:[^@/:]+@)?([^@/:]+):(?!//)(.*)")
+_NAME: Final = re.compile(r"(?!\.+$)[\w.-]+", re.ASCII)
+_HINT: Final = "name the repository's web page: --forge-url https://HOST/OWNER/NAME"
+_GH_S_MAX: Final = 20.0
+
+
+@frozen
+class Location:
+    """The address of a forge's web pages, and a repository there as `OWNER/NAME`."""
+
+    site: str
+    slug: str
+
+    @classmethod
+    def parse(cls, url: str) -> Location:
+        """Read a repository's web address, or its address for git. Raises UsageError."""
+        if scp := _SCP_LIKE.fullmatch(url := url.strip()):
+            url = f"ssh://{scp[1]}/{scp[2]}"
+        with suppress(ValueError):
+            parts = urlsplit(url)
+            *folders, owner, name = unquote(parts.path).strip("/").removesuffix(".git").split("/")
+            host = parts.hostname or ""
+            host = "github.com" if host in {"ssh.github.com", "www.github.com"} else host
+            site = f"https://[{host}]" if ":" in host else f"https://{host}"
+            if parts.scheme in {"http", "https"} and host != "github.com":
+                port = f":{parts.port}" if parts.port else ""
+                site = "/".join((f"{parts.scheme}{site.removeprefix('https')}{port}", *folders))
+            is_remote = host and parts.scheme in {"http", "https", "ssh", "git", "git+ssh"}
+            if is_remote and all(map(_NAME.fullmatch, (*folders, owner, name))):
+                return cls(site, f"{owner}/{name}")
+        shown = re.sub("//.*@", "//", url)
+        raise UsageError(
+            f"{shown!r:.100} is not the address of a repository on a forge", hint=_HINT
+        )
+
+    @property
+    def host(self) -> str:
+        return urlsplit(self.site).netloc
+
+    @property
+    def is_hosted_by_github(self) -> bool:
+        return self.host == "github.com" or self.host.endswith(".ghe.com")
+
+
+def find_tokens(location: Location, environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the tokens that may be for *location*, by variable. `gh` is asked if there is none."""
+    names = _GITHUB if location.is_hosted_by_github else TOKEN_VARIABLES
+    tokens = {name: token for name in names if (token := environment.get(name, "").strip())}
+    if not tokens and (program := shutil.which("gh")):
+        with suppress(OSError, subprocess.SubprocessError):
+            command = (program, "auth", "token", "--hostname", location.host)
+            found = subprocess.run(  # noqa: S603
+                command, input="", capture_output=True, text=True, timeout=_GH_S_MAX, check=True
+            )
+            tokens = dict(zip(_GITHUB, found.stdout.split()[:1], strict=False))
+    for name, token in tokens.items():
+        if not re.fullmatch("[!-~]+", token):
+            raise UsageError(
+                f"{name} has spaces or characters that no token has", hint="copy the token again"
+            )
+    return tokens
+
+
+def connect(location: Location, tokens: Mapping[str, str]) -> Forge:
+    """Ask the server what it is, without a token; return its adapter with that kind's token."""
+
+    def token(names: tuple[str, ...], kind: str) -> str:
+        for name in filter(tokens.__contains__, names):
+            return tokens[name]
+        raise TokenRefused(
+            f"{location.host} is a {kind} server, and this command has no token for it",
+            hint=f"restart it with {names[0]} set",
+        )
+
+    site, slug = location.site, location.slug
+    if location.is_hosted_by_github:
+        return GitHub.at(f"https://api.{location.host}", slug, token(_GITHUB, "GitHub"))
+    answer = Http(site).exchange("GET", "/api/v1/version")
+    if "X-GitHub-Request-Id" not in answer.headers:
+        is_json = answer.headers.get_content_type() == "application/json"
+        if is_json and answer.status in {200, 401, 403}:
+            return Gitea.at(f"{site}/api/v1", slug, token(_GITEA, "Gitea or Forgejo"))
+        if answer.status < 500 and answer.status != 429:
+            answer = Http(site).exchange("GET", "/api/v3/meta")
+    if "X-GitHub-Request-Id" in answer.headers:
+        return GitHub.at(f"{site}/api/v3", slug, token(_ENTERPRISE, "GitHub Enterprise"))
+    if answer.status >= 500 or answer.status == 429:
+        raise ForgeDown(f"{location.host} answered with {answer.status}", hint="it is tried again")
+    raise ForgeRefused(
+        f"{site} is not a GitHub, Gitea or Forgejo server", status=answer.status, hint=_HINT
+    )

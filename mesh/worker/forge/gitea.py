@@ -1,0 +1,137 @@
+"""The adapter for Gitea, and for Forgejo, which shares its API."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from typing import Any, Final
+from urllib.parse import quote
+
+from attrs import evolve, frozen
+
+from mesh.worker.forge.http import Http
+from mesh.worker.forge.protocol import (
+    ForgeRefused,
+    Job,
+    Labelling,
+    MergeRefusal,
+    Note,
+    PullRequest,
+    Result,
+    Review,
+    State,
+    TokenRefused,
+)
+from mesh.worker.forge.rest import WRITING, Rest, login, own_pull, seconds, text, unless
+
+#: Actions names a job `WORKFLOW / JOB (EVENT)`, and the event differs on the target.
+_ACTION: Final = re.compile(r"(.* / (.*)) \([a-z_]+\)")
+
+
+@frozen
+class Gitea(Rest):
+    """Implements `Forge`."""
+
+    @classmethod
+    def at(cls, api: str, slug: str, token: str) -> Gitea:
+        headers = {"Authorization": f"token {token}"}
+        return cls(Http(api, headers, has_all_links=False), slug, "limit")
+
+    def can_write(self, user: str) -> bool:
+        # Only an administrator of the repository may ask for another user's permission.
+        with unless(403):
+            return Rest.can_write(self, user)
+        if user not in self.http.pages(self.path("/assignees"), login):
+            return False
+        # Issues can be assigned to writers, and also to the members of teams that only read.
+        with unless(405):
+            for team in self.http.pages(self.path("/teams"), _reading_team):
+                with unless(403):
+                    if user not in self.http.pages(f"/teams/{team}/members?limit=100", login):
+                        continue
+                raise TokenRefused(
+                    f"the token cannot see whether {user} may write to {self.slug}",
+                    hint="make the token's user an administrator of the repository",
+                )
+        return True
+
+    def find_pull(self, branch: str, base: str) -> PullRequest | None:
+        found = None
+        with unless(404):
+            path = self.path(f"/pulls/{quote(base, safe='')}/{quote(branch)}")
+            found = self.http.get(path, own_pull)
+        if found is not None and found.state is State.OPEN:
+            return found
+        # That lookup misses a pull request with another base, and the later one of two.
+        return next((pull for pull in self.open_pulls() if pull.branch == branch), found)
+
+    def merge(self, pull: PullRequest, *, squash: bool) -> MergeRefusal | None:
+        usual = self.http.get(self.path(), lambda it: it.get("default_merge_style") or "merge")
+        document = {"Do": "squash" if squash else usual, "head_commit_id": pull.head}
+        try:
+            self.http.send("POST", self.path(f"/pulls/{pull.number}/merge"), document)
+        except ForgeRefused as error:
+            # All unmet rules have the status 405, and only the text tells them apart.
+            return MergeRefusal(error.reason or error.message, "is behind" in error.reason)
+        return None
+
+    def update_branch(self, pull: PullRequest) -> None:
+        self.http.send("POST", self.path(f"/pulls/{pull.number}/update"))
+
+    def jobs(self, commit: str) -> list[Job]:
+        jobs = self.statuses(commit)
+        for at, job in enumerate(jobs):
+            if "/actions/runs/" in job.url and (action := _ACTION.fullmatch(job.name)):
+                result = Result.STOPPED if job.summary == "Has been cancelled" else job.result
+                jobs[at] = evolve(job, name=action[1], handle=action[2], result=result)
+        return jobs
+
+    def log(self, commit: str, job: Job) -> str:
+        def parse(found: Any) -> int | None:
+            is_it = (found["name"], found.get("conclusion")) == (job.handle, "failure")
+            return int(found["id"]) if is_it else None
+
+        if job.handle is None:
+            return ""
+        with unless(403, 404):
+            path = self.listing("/actions/runs", head_sha=commit)
+            for run in self.http.pages(path, lambda it: int(it["id"]), "workflow_runs"):
+                for found in self.http.pages(
+                    self.listing(f"/actions/runs/{run}/jobs"), parse, "jobs"
+                ):
+                    return text(self.http.tail(self.path(f"/actions/jobs/{found}/logs")))
+        # Only a repository's owners may list its runs, but a public log is on the web too.
+        with suppress(ForgeRefused, TokenRefused):
+            site = Http(self.http.root.removesuffix("/api/v1"))
+            page = job.url[job.url.index("/actions/runs/") :]
+            log = text(site.tail(f"/{quote(self.slug + page)}/logs"))
+            return "" if "</html>" in log[-100:] else log
+        return ""
+
+    def notes(self, number: int, review: Review) -> list[Note]:
+        def parse(found: Any) -> Note | None:
+            # A reply is filed under the review that it answers, whoever wrote it.
+            if login(found["user"]) != review.author:
+                return None
+            line = int(found["position"] or found["original_position"]) or None
+            return Note(path=text(found["path"]), line=line, body=text(found["body"]))
+
+        return self.http.pages(self.path(f"/pulls/{number}/reviews/{review.id}/comments"), parse)
+
+    def labelling(self, number: int, label: str) -> Labelling | None:
+        def parse(found: Any) -> Labelling | None:
+            is_added = found["type"] == "label" and found["body"] == "1" and found["label"]
+            if not is_added or text(found["label"]["name"]).lower() != label:
+                return None
+            at_s = seconds(found["created_at"])
+            return Labelling(id=int(found["id"]), actor=login(found["user"]), at_s=at_s)
+
+        # Without a page number, Gitea returns the whole timeline.
+        path = self.path(f"/issues/{number}/timeline")
+        events = self.http.get(path, lambda found: list(filter(None, map(parse, found or ()))))
+        return max(events, key=lambda event: event.id, default=None)
+
+
+def _reading_team(found: Any) -> int | None:
+    on_code = (found.get("units_map") or {}).get("repo.code")
+    return None if found["permission"] in WRITING or on_code in WRITING else int(found["id"])

@@ -1,0 +1,159 @@
+"""A lander's turn that ends in a pull request instead of a push to the target."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from attrs import define, evolve, field
+
+from mesh.core.errors import Conflict
+from mesh.worker.forge import text
+from mesh.worker.forge.branches import branch_for, closing_nothing
+from mesh.worker.forge.protocol import Forge, PullRequest, State
+from mesh.worker.forge.rest import unless
+from mesh.worker.git.remote import TargetRefused
+from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.target import command_of
+from mesh.worker.git.turn_runner import TurnRunner
+from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.git.worktree import name_files
+from mesh.worker.queue import turn as steps
+
+if TYPE_CHECKING:
+    from mesh.features.landing.pull_request_steps import PullRequestBrief
+    from mesh.features.landing.queue import QueuedDelivery
+
+
+class Overtaken(Conflict):
+    """The pull request was merged or closed, and the task does not know yet."""
+
+
+@define
+class Proposal(TurnRunner):
+    """
+    Vets and checks a delivery as for landing, and then puts it into the task's pull request.
+
+    Attributes:
+        _old: Where the server has the pull request's branch.
+        _own: The delivery as it is pushed; `_head` also has the commits that people added.
+    """
+
+    forge: Forge = field(kw_only=True)
+    server: ServerRemote = field(kw_only=True)
+    _brief: PullRequestBrief = field(init=False)
+    _old: str | None = None
+    _own: str = ""
+    _head: str = ""
+
+    @property
+    def _branch(self) -> str:
+        return branch_for(self.delivery["key"])
+
+    def _require_means(self) -> None:
+        self._brief = self._client.call("pull_request_brief", self._task)
+        self._find()
+        super()._require_means()
+
+    def _claimed_ahead(self) -> list[QueuedDelivery]:
+        # People merge in any order, so there is nothing to predict.
+        super()._claimed_ahead()
+        return []
+
+    def _find(self) -> PullRequest | None:
+        """Return the task's pull request. Raises Overtaken if the watcher must deal with it."""
+        record = self._brief["pull_request"]
+        pull = self.forge.pull(record["number"]) if record else None
+        if pull is None or pull.branch != self._branch or pull.state is State.CLOSED:
+            pull = self.forge.find_pull(self._branch, self.server.branch) or pull
+        if pull is None or pull.branch != self._branch:
+            return None
+        is_answered = record is not None and record["state"] == State.CLOSED
+        if pull.state is State.OPEN or (pull.state is State.CLOSED and is_answered):
+            return pull
+        if record is None or record["number"] != pull.number:
+            self._record(pull)
+        raise Overtaken(f"pull request #{pull.number} is {pull.state}")
+
+    def _on_real_merge(
+        self,
+        vetted: Vetted | Rejected | Unchanged | OnTarget,
+        merge: str | list[str],
+        tree: str | None,
+    ) -> steps.Event | str:
+        if not isinstance(vetted, Vetted) or tree is None:
+            return super()._on_real_merge(vetted, merge, tree)
+        merger, repository = self.judge.merger, self.server.repository
+        record, old = self._brief["pull_request"], self.server.link.known(self._branch)
+        own = closing_nothing(repository, vetted.commit, self._tip, *filter(None, [old]))
+        self._old, self._own, self._head = old, own, own
+        is_foreign = old != (record and record["own"])
+        if old is not None and is_foreign and not repository.contains(own, old):
+            both = old if repository.contains(old, own) else merger.merge(old, own)
+            if isinstance(both, list):
+                reason = f"it conflicts with commits added to its pull request: {name_files(both)}"
+                return self._reject(Rejected(reason, "conflict", tuple(both)))
+            if both != old:
+                message = "Merge the agent's latest work\n"
+                both = merger.commit(merger.tree_of(both), [old, own], message, author_of=None)
+            self._head, merge = both, merger.merge(self._tip, both)
+            tree = merger.tree_of(merge) if isinstance(merge, str) else None
+        return super()._on_real_merge(evolve(vetted, commit=self._head), merge, tree)
+
+    def _open_for_push(self) -> None:
+        """Do nothing: the pre-push hook must see the branch, not its merge."""
+
+    def _send(self, _: object, *, is_flaky: bool, check_files: list[str]) -> steps.Event | str:
+        pull, base = self._find(), self.server.branch
+        # GitHub reopens no pull request whose branch has been rewritten since.
+        is_open = pull is not None and (pull.state is State.OPEN or self._reopen(pull))
+        if self._head != self._old and not self._upload():
+            return steps.Raced()
+        remarks = ["It failed once before it passed."] if is_flaky else []
+        if check_files:
+            listed = text.block("\n".join(check_files))
+            remarks.append(f"**This changes files that define the check:**\n\n{listed}")
+        check, short = command_of(self.judge.merger.check), self.delivery["short"]
+        body = text.description(short, self._brief, check, remarks)
+        if pull is None or not (is_open or self._reopen(pull)):
+            title, verb = text.title(self.delivery["title"], short), "opened"
+            pull = self.forge.create_pull(branch=self._branch, base=base, title=title, body=body)
+        else:
+            verb = "updated"
+            if pull.body != body:
+                self.forge.edit_pull(pull.number, body=body)
+        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False}
+        self._record(pull, self.delivery["commit"], own=self._own, head=self._head, **fresh)
+        self._client.echo(f"{verb} pull request {self._name}  {pull.url}")
+        return "proposed"
+
+    def _reopen(self, pull: PullRequest) -> bool:
+        with unless(409, 412, 422):
+            self.forge.edit_pull(pull.number, state="open")
+            return True
+        return False
+
+    def _upload(self) -> bool:
+        """Move the branch; return False if someone else has moved it first."""
+        link, branch = self.server.link, self._branch
+        refusal = self.server.hook.refusal(self._head, branch, self._old)
+        if refusal is None:
+            lease = f"--force-with-lease=refs/heads/{branch}:{self._old or ''}"
+            result = link.upload(self._head, branch, lease)
+            if "[rejected]" in result.output:
+                return False
+            refusal = link.refusal(result)
+        if refusal is not None:
+            raise TargetRefused(
+                f"the push to {branch} was refused: {refusal}",
+                hint="let this machine push and force-push to branches named mesh/*",
+            )
+        return True
+
+    def _record(self, pull: PullRequest, delivered: str | None = None, **more: Any) -> None:
+        fields = {"number": pull.number, "url": pull.url, "branch": pull.branch, "state": "open"}
+        arguments = {"fields": pairs(fields | more), "delivered": delivered}
+        self._client.call("pull_request_record", {**self._task, **arguments})
+
+
+def pairs(fields: dict[str, Any]) -> list[list[Any]]:
+    return [list(pair) for pair in fields.items()]

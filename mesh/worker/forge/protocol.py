@@ -1,0 +1,227 @@
+"""The interface to one repository on a forge, and what it reports."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum, auto
+from typing import Protocol
+
+from attrs import frozen
+
+from mesh.core.errors import Denied, Precondition, Unavailable
+
+
+class ForgeDown(Unavailable):
+    """The forge gave no usable answer. A write may have taken effect, and a state is unknown."""
+
+    code = "forge_unavailable"
+
+
+class RateLimited(ForgeDown):
+    """The forge has asked for a pause, which is not over yet."""
+
+    code = "rate_limited"
+
+
+class TokenRefused(Denied):
+    """The token has expired, or lacks a permission."""
+
+    code = "token_refused"
+
+
+class ForgeRefused(Precondition):
+    """The forge has refused a request with this HTTP *status*."""
+
+    code = "forge_refused"
+
+    def __init__(self, message: str, *, status: int, reason: str = "", hint: str = "") -> None:
+        super().__init__(message, hint=hint)
+        self.status, self.reason = status, reason
+
+
+class State(StrEnum):
+    """The state of a pull request."""
+
+    OPEN = auto()
+    CLOSED = auto()
+    MERGED = auto()
+
+
+class Result(StrEnum):
+    """The state of a CI job. One that was cancelled or waits for a person is `STOPPED`."""
+
+    FAILED = auto()
+    PENDING = auto()
+    STOPPED = auto()
+    PASSED = auto()
+
+
+class Verdict(StrEnum):
+    """What a review says."""
+
+    APPROVED = auto()
+    CHANGES_REQUESTED = auto()
+    COMMENTED = auto()
+
+
+@frozen(kw_only=True)
+class PullRequest:
+    """
+    A pull request from a branch of the repository itself.
+
+    Attributes:
+        may_conflict: A forge says this late, and Gitea also while it is still finding out.
+        is_blocked: The forge says that its rules forbid a merge now.
+    """
+
+    number: int
+    url: str
+    state: State
+    author: str
+    branch: str
+    head: str
+    base: str
+    body: str
+    updated_s: float
+    merge_commit: str | None = None
+    is_draft: bool = False
+    may_conflict: bool = False
+    is_blocked: bool = False
+    is_behind: bool = False
+
+
+@frozen(kw_only=True)
+class Job:
+    """The latest result of one CI job on a commit. *handle* is for the adapter to find its log."""
+
+    name: str
+    result: Result
+    summary: str = ""
+    url: str = ""
+    updated_s: float = 0.0
+    handle: str | None = None
+
+
+@frozen(kw_only=True)
+class Review:
+    """A submitted review that has not been dismissed."""
+
+    id: int
+    author: str
+    verdict: Verdict
+    body: str
+
+
+@frozen(kw_only=True)
+class Note:
+    """A review's comment on a line, or on a whole file."""
+
+    path: str
+    line: int | None
+    body: str
+
+
+@frozen(kw_only=True)
+class Issue:
+    """An issue. *id* is unique on its forge, and *number* in its repository."""
+
+    id: int
+    number: int
+    url: str
+    is_open: bool
+    author: str
+    title: str
+    body: str
+    labels: frozenset[str]
+    updated_s: float
+
+
+@frozen(kw_only=True)
+class Labelling:
+    """The event in which *actor* added a label."""
+
+    id: int
+    actor: str
+    at_s: float
+
+
+@frozen(kw_only=True)
+class Comment:
+    """A comment on an issue or a pull request."""
+
+    id: int
+    author: str
+    body: str
+
+
+@frozen
+class MergeRefusal:
+    """Why the forge did not merge. *is_behind*: the branch must first take in the target."""
+
+    reason: str
+    is_behind: bool = False
+
+
+class Forge(Protocol):
+    """
+    One repository on a forge. Labels are in lower case.
+
+    Each method may raise `ForgeDown`, `TokenRefused` and `ForgeRefused`.
+    """
+
+    def identity(self) -> str:
+        """Return the id of the repository, which survives its renaming."""
+
+    def can_write(self, user: str) -> bool: ...
+
+    def may_be_writer(self, user: str) -> bool:
+        """Return whether *user* may be the account of this writer, or of another one."""
+
+    def open_pulls(self) -> Sequence[PullRequest]:
+        """List the open pull requests, without what the forge thinks of merging them."""
+
+    def pull(self, number: int) -> PullRequest: ...
+
+    def find_pull(self, branch: str, base: str) -> PullRequest | None:
+        """Return the pull request from *branch*, in any state."""
+
+    def create_pull(self, *, branch: str, base: str, title: str, body: str) -> PullRequest:
+        """Open a pull request, or return the one that is open for *branch* already."""
+
+    def edit_pull(self, number: int, **fields: str) -> None:
+        """Change its `body`, its `base`, or its `state` to `open` or `closed`."""
+
+    def merge(self, pull: PullRequest, *, squash: bool) -> MergeRefusal | None:
+        """Merge or enqueue exactly `pull.head`, if the rules allow. `pull` tells the outcome."""
+
+    def update_branch(self, pull: PullRequest) -> None:
+        """Have the forge merge the target into the pull request's branch."""
+
+    def jobs(self, commit: str) -> Sequence[Job]: ...
+
+    def log(self, commit: str, job: Job) -> str:
+        """Return the end of a job's log; empty if the forge does not have it."""
+
+    def reviews(self, number: int) -> Sequence[Review]:
+        """List the reviews, oldest first."""
+
+    def notes(self, number: int, review: Review) -> Sequence[Note]:
+        """List a review's comments, without replies to earlier ones."""
+
+    def issues(self, label: str) -> Sequence[Issue]:
+        """List the open issues that have *label*."""
+
+    def issue(self, number: int) -> Issue | None:
+        """Return an issue; None if the forge confirms that it was deleted or moved away."""
+
+    def labelling(self, number: int, label: str) -> Labelling | None:
+        """Return the latest event that added *label* to an issue."""
+
+    def close_issue(self, number: int) -> None: ...
+
+    def comments(self, number: int) -> Sequence[Comment]: ...
+
+    def add_comment(self, number: int, body: str) -> None: ...
+
+    def edit_comment(self, comment: Comment, body: str | None) -> None:
+        """Replace a comment's text, or with None delete it."""

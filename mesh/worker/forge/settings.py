@@ -1,0 +1,64 @@
+"""The settings of `--pull-request`, and the lander that is built from them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from functools import cache, partial
+
+from attrs import evolve, field, frozen
+
+from mesh.core.errors import UsageError
+from mesh.observe import masking
+from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location, connect, find_tokens
+from mesh.worker.forge.writer import Writer
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.server import ServerRemote
+
+
+def withhold_tokens() -> dict[str, str]:
+    """Take the tokens out of this process's environment, so that no command inherits one."""
+    tokens = {name: os.environ.pop(name) for name in TOKEN_VARIABLES if name in os.environ}
+    masking.WITHHELD.update(tokens)
+    return tokens
+
+
+@frozen(kw_only=True)
+class ForgeSettings:
+    """How to land through pull requests. *variables* are the withheld tokens."""
+
+    variables: Mapping[str, str] = field(factory=dict, repr=False)
+    url: str | None = None
+    poll_s: float
+    merge: bool = False
+    label: str | None = None
+    take_over: bool = False
+
+    def writer(self, lander: Lander) -> Writer:
+        """Return a lander that proposes what *lander* would push. It needs a token to write."""
+        server = lander.remote
+        if not isinstance(server, ServerRemote):
+            raise UsageError(
+                "--pull-request needs a git server, so it cannot be combined with --via mesh",
+                hint="name the git remote of the forge: --via REMOTE",
+            )
+        address = self.url or server.repository.git("remote", "get-url", "--", server.via)
+        location = Location.parse(address)
+        tokens = find_tokens(location, self.variables)
+        masking.WITHHELD.update(tokens)
+        # Git's credential helper may be `gh`, which reads the token from the environment.
+        server.link.secrets = self.variables
+        selection = {**lander.target.selection, "pull_request": True}
+        return Writer(
+            evolve(lander.target, selection=selection),
+            lander.shell,
+            lander.open_merger,
+            lander.check,
+            lander.jobs,
+            server=server,
+            connect=cache(partial(connect, location, tokens)) if tokens else None,
+            poll_s=self.poll_s,
+            merges=self.merge,
+            label=self.label and self.label.lower(),
+            take_over=self.take_over,
+        )

@@ -1,0 +1,120 @@
+"""
+Text on its way to a forge or from one.
+
+A forge acts on text: it notifies `@name`, closes the issue in `fixes #1`, and obeys `[skip ci]`.
+Code blocks hide these in a description, but not once a squash has made it a commit message. So
+each is also broken by a character of no width.
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Final
+
+from mesh.worker.git.task_branch import one_line
+from mesh.worker.shell import mask
+
+if TYPE_CHECKING:
+    from mesh.features.landing.pull_request_steps import PullRequestBrief
+
+BREAK: Final = "\u200b"
+#: Each quoted text of a description, which GitHub limits to 65,536 characters in all.
+QUOTE_CHARACTERS_MAX: Final = 10_000
+#: One part of feedback, which is what a prompt takes of a reason or a comment; and the parts.
+PART_CHARACTERS_MAX: Final = 3_800
+PARTS_MAX: Final = 4
+_COLUMNS: Final = 100
+_REFERENCE: Final = r"(?:[#!]|GH-|/(?:issues|pulls?)/)(?=\d)"
+_ACTIVE: Final = re.compile(
+    rf"@(?=\w)|{_REFERENCE}|\[(?=(?:skip|no|ci|actions)[ _](?:ci|skip|actions)\])", re.IGNORECASE
+)
+_CLOSING: Final = re.compile(
+    rf"\b(?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[:\s]*\S{{0,300}}?{_REFERENCE}",
+    re.IGNORECASE,
+)
+_INVISIBLE: Final = re.compile(r"<!--.*?(?:-->|\Z)|[\U000e0000-\U000e007f]", re.DOTALL)
+_LOG_NOISE: Final = re.compile(r"(?m)^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?|\x1b\[[0-9;]*[A-Za-z]")
+
+
+def inert(text: str) -> str:
+    return _ACTIVE.sub(rf"\g<0>{BREAK}", mask(text))
+
+
+def without_closing(message: str) -> str:
+    """Return a commit message that closes no issue."""
+    return _CLOSING.sub(rf"\g<0>{BREAK}", message)
+
+
+def visible(markdown: str) -> str:
+    """Return *markdown* without the comments and tag characters that its readers do not see."""
+    return _INVISIBLE.sub("", markdown)
+
+
+def block(text: str) -> str:
+    """Return *text* as a code block that it cannot end."""
+    text = inert(text.strip())
+    if len(text) > QUOTE_CHARACTERS_MAX:
+        text = f"{text[:QUOTE_CHARACTERS_MAX]}…"
+    fence = "`" * max(3, 1 + max(map(len, re.findall("`+", text)), default=0))
+    lines = (
+        textwrap.fill(line, _COLUMNS, break_long_words=False, break_on_hyphens=False)
+        for line in text.splitlines()
+    )
+    return "\n".join((f"{fence}text", *lines, fence))
+
+
+def title(text: str, short: str) -> str:
+    return inert(one_line(text))[:250] or f"Task {short}"
+
+
+def description(short: str, brief: PullRequestBrief, check: str | None, remarks: list[str]) -> str:
+    """Return the description of a task's pull request, which has passed *check*."""
+    usage, issue = brief["usage"], brief["issue"]
+    cost = [f"{usage['runs']} run{'s' * (usage['runs'] != 1)}", f"{usage['seconds']:,.0f} s"]
+    cost += [f"{usage['tokens']:,} tokens"] if usage["tokens"] else []
+    if usage["cost_usd"] is not None:
+        cost.append(f"{'at least ' * bool(usage['unpriced_runs'])}${usage['cost_usd']:.2f}")
+    checked = "None was run."
+    if check is not None:
+        checked = f"Passed on the merge with the target:\n\n{block(check)}"
+    sections = {
+        "Task": brief["description"] and block(brief["description"]),
+        "Acceptance criteria": brief["acceptance"] and block(brief["acceptance"]),
+        "The agent's summary": brief["summary"] and block(brief["summary"]),
+        "Local check": "\n\n".join((checked, *remarks)),
+        "Cost": ", ".join(cost),
+    }
+    parts = [
+        f"Closes #{issue['number']}." if issue else "",
+        *(f"### {heading}\n\n{body}" for heading, body in sections.items() if body),
+        f"An agent did this as task `{short}`. Requested changes and failed CI go back to it.",
+    ]
+    return "\n\n".join(filter(None, parts))
+
+
+def log_end(log: str, characters: int) -> str:
+    """Return the end of a job's log, without times, colours and what follows its last error."""
+    log = mask(_LOG_NOISE.sub("", log))
+    # On GitHub, the steps that clean up print more than the room that there is.
+    if (error := log.rfind("##[error]")) >= 0:
+        log = log[:error] + log[error:].partition("\n")[0]
+    return log.strip()[-characters:]
+
+
+def parts(items: Iterable[str], url: str) -> list[str]:
+    """Pack feedback into at most `PARTS_MAX` parts, and say where the rest is."""
+    packed: list[str] = []
+    for item in map(mask, items):
+        for at in range(0, len(item), PART_CHARACTERS_MAX):
+            piece = item[at : at + PART_CHARACTERS_MAX]
+            if packed and len(packed[-1]) + len(piece) < PART_CHARACTERS_MAX:
+                packed[-1] += f"\n{piece}"
+            else:
+                packed.append(piece)
+    if len(packed) > PARTS_MAX:
+        packed[PARTS_MAX - 1 :] = [f"{packed[PARTS_MAX - 1]}\n(There is more at {url[:150]})"]
+    if len(packed) > 1:
+        packed[0] += "\n(This continues in the task's latest comments.)"
+    return packed

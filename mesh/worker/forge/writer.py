@@ -1,0 +1,250 @@
+"""The lander of `--pull-request`: the writer's polls of the forge, between its turns."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from attrs import define, field
+
+from mesh.core.errors import Conflict, MeshError, Unavailable
+from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker.forge.branches import task_of
+from mesh.worker.forge.issues import Issues
+from mesh.worker.forge.proposal import Overtaken, Proposal
+from mesh.worker.forge.protocol import Forge
+from mesh.worker.forge.watcher import Watcher
+from mesh.worker.git.checkout import WORKED
+from mesh.worker.git.lander import Lander
+from mesh.worker.git.server import ServerRemote
+from mesh.worker.git.target import TargetJudge
+from mesh.worker.protocols import Client
+from mesh.worker.queue.schedule import WINDOW_MAX
+from mesh.worker.shell import mask
+from mesh.worknode.stage import Stage
+
+if TYPE_CHECKING:
+    from mesh.features.landing.pull_request_steps import ForgeTask
+    from mesh.features.landing.queue import QueuedDelivery
+
+#: The codes of waits that nobody has recorded.
+_DERIVED: Final = frozenset({"pull_request", "checking", "queued", "no_lander"})
+
+
+@define
+class Writer(Lander):
+    """
+    Proposes deliveries and follows their pull requests, while no other process does.
+
+    Attributes:
+        connect: Returns the forge. None without a token: such a lander does nothing.
+        failure: Why the last poll was incomplete.
+    """
+
+    server: ServerRemote = field(kw_only=True)
+    connect: Callable[[], Forge] | None = field(kw_only=True)
+    poll_s: float = field(kw_only=True)
+    merges: bool = field(kw_only=True, default=False)
+    label: str | None = field(kw_only=True, default=None)
+    take_over: bool = field(kw_only=True, default=False)
+    failure: MeshError | None = None
+    #: The open pull requests of tasks, at the last poll.
+    open_count: int = 0
+    _watcher: Watcher | None = None
+    _issues: Issues | None = None
+    _duties: dict[str, bool] = field(factory=dict)
+    _named: set[str] = field(factory=set)
+    _poll_at_s: float = 0.0
+    #: The errors of the last poll and of this one, by what they were about.
+    _errors: dict[str, MeshError] = field(factory=dict)
+    _earlier_errors: dict[str, MeshError] = field(factory=dict)
+    #: Proposals since the last poll.
+    _proposed: int = 0
+
+    @property
+    def is_expecting(self) -> bool:
+        if not self._poll_at_s:
+            return True  # The first poll may bring tasks.
+        is_running = bool(self._proposed or (self._watcher and self._watcher.is_expecting))
+        return is_running and self.failure is None and self._duties.get(self._pulls, False)
+
+    @property
+    def _scope(self) -> dict[str, Any]:
+        return {key: self.target.selection.get(key) for key in ("repository", "under")}
+
+    @property
+    def _pulls(self) -> str:
+        under = self._scope["under"]
+        return f"pull requests for {self.server.branch}{f' under {under}' if under else ''}"
+
+    def land_all(
+        self, client: Client, upkeep: Callable[[], object] = lambda: None
+    ) -> list[QueuedDelivery]:
+        self.poll(client)
+        if not self._duties.get(self._pulls):
+            return self.queue(client)
+
+        def between_turns() -> None:
+            upkeep()
+            self.poll(client)
+
+        return super().land_all(client, between_turns)
+
+    def _take_turn(self, judge: TargetJudge, delivery: QueuedDelivery) -> str:
+        if not self._duties.get(self._pulls):
+            raise Conflict("another process has become the writer")
+        try:
+            outcome = Proposal(judge, delivery, forge=self._open().forge, server=self.server).run()
+        except Overtaken as error:
+            raise Unavailable(error.message, hint="the next poll deals with that") from None
+        self._proposed += outcome == "proposed"
+        return outcome
+
+    def resign(self, client: Client) -> None:
+        for duty in filter(self._duties.get, self._duties):
+            with suppress(MeshError):
+                arguments = {"repository": self._scope["repository"], "duty": duty, "resign": True}
+                client.call_once("forge_writer", arguments)
+
+    def _open(self) -> Watcher:
+        if self._watcher is None:
+            assert self.connect is not None
+            forge, instead_of = self.connect(), self.target.selection.get("instead_of")
+            # Its worktree is not one of the jobs', which run at the same time.
+            parts = forge, self.server, partial(self.open_merger, WINDOW_MAX), self._count
+            self._issues = Issues(forge, self.label, self._scope) if self.label else None
+            self._watcher = Watcher(
+                *parts, self.poll_s, self.merges, self.target.squash, instead_of
+            )
+        return self._watcher
+
+    def _count(self, outcome: str) -> None:
+        with self.target.lock:
+            self.counts[outcome] += 1
+        self.open_count = max(0, self.open_count - 1)
+
+    # -- polling ---------------------------------------------------------------------------------
+
+    def poll(self, client: Client) -> None:
+        """Read the forge and act, unless the last poll was too recent."""
+        if time.monotonic() < self._poll_at_s:
+            return
+        self._earlier_errors, self._errors, self._proposed = self._errors, {}, 0
+        try:
+            self._find_merged(client)
+            if self.connect is None:
+                return
+            if self._assume(client, self._pulls):
+                with self._reporting(client, "pull requests"):
+                    self._poll_pulls(client)
+            if self.label and self._assume(client, f"issues labelled {self.label}"):
+                with self._reporting(client, "issues"):
+                    self._poll_issues(client)
+        finally:
+            self.failure, self.take_over = next(iter(self._errors.values()), None), False
+            self._poll_at_s = time.monotonic() + self.poll_s
+
+    def _find_merged(self, client: Client) -> None:
+        """Note which of this clone's deliveries are merged, so that their branches can go."""
+        worked = [name.rpartition("/")[2] for name in self.repository.references(f"{WORKED}/")]
+        records = (task["pull_request"] for task in (self._tasks(client, worked) if worked else ()))
+        self.merged_elsewhere = frozenset(
+            it["delivered"] for it in records if it and it["delivered"] and it["state"] == "merged"
+        )
+
+    def _assume(self, client: Client, duty: str) -> bool:
+        arguments = {"duty": duty, "merges": self.merges, "take_over": self.take_over}
+        writer = client.call("forge_writer", {"repository": self._scope["repository"], **arguments})
+        if not writer["is_mine"] and self._duties.get(duty, True):
+            client.echo(f"{writer['holder']} looks after {duty}; this process stands by")
+        self._duties[duty] = writer["is_mine"]
+        return writer["is_mine"]
+
+    def _tasks(self, client: Client, named: Sequence[str]) -> list[ForgeTask]:
+        return client.call("pull_request_tasks", {**self._scope, "named": named[:ITEMS_MAX]})
+
+    def _poll_pulls(self, client: Client) -> None:
+        try:
+            watcher = self._open()
+            listed = {pull.branch: pull for pull in watcher.forge.open_pulls()}
+            # A task that was cancelled is not listed, and its pull request may just have merged.
+            named, last = set(filter(None, map(task_of, listed))), self._named
+            tasks = self._for_target(self._tasks(client, sorted(named | last)))
+            watcher.keep_only(tasks)
+            self.open_count = sum(
+                task["is_proposed"] and task["stage"] == Stage.LANDING for task in tasks
+            )
+            for task in tasks:
+                if self.shell.stopping.is_set():
+                    return
+                with self._reporting(client, task["short"], is_fatal=Unavailable):
+                    watcher.visit(client, task, listed)
+                self._record_wait(client, task, task["short"], self._errors.get(task["short"]))
+            self._named = named
+        except MeshError as error:
+            for task in self._for_target(self._tasks(client, [])):
+                self._record_wait(client, task, "pull requests", error)
+            raise
+
+    def _for_target(self, tasks: list[ForgeTask]) -> list[ForgeTask]:
+        targets = {self.server.branch, self.target.selection.get("instead_of")} - {None}
+        return [task for task in tasks if task["target"] in targets]
+
+    def _record_wait(
+        self, client: Client, task: ForgeTask, subject: str, error: MeshError | None
+    ) -> None:
+        """Record why a pull request cannot be followed, or that it can again."""
+        wait, arguments = task["wait"], dict[str, Any](node=task["id"])
+        if wait is None or not task["is_proposed"]:
+            return
+        if error is None:
+            is_news = wait["code"] not in _DERIVED
+        else:
+            # One failed poll is not worth an entry on each task.
+            is_lasting = not error.retryable or subject in self._earlier_errors
+            is_news = is_lasting and wait["code"] != error.code
+            arguments |= {"code": error.code, "needs_person": not error.retryable}
+            arguments |= {"message": mask(error.message)[:1_900], "hint": error.hint[:900]}
+        if is_news:
+            with suppress(MeshError):
+                client.call("landing_wait", arguments)
+
+    def _poll_issues(self, client: Client) -> None:
+        self._open()
+        issues = self._issues
+        assert issues is not None
+        listed = issues.forge.issues(issues.label)
+        issues.keep_only(listed)
+        tasks = {
+            link["number"]: task
+            for task in self._tasks(client, list(issues.tasks.values()))
+            if (link := task["issue"]) and link["label"] == issues.label
+        }
+        for issue in sorted(listed, key=lambda issue: issue.number):
+            if self.shell.stopping.is_set():
+                return
+            with self._reporting(client, f"issue #{issue.number}", is_fatal=Unavailable):
+                issues.follow(client, issue, tasks.pop(issue.number, None))
+        for number, task in tasks.items():
+            with self._reporting(client, f"issue #{number}", is_fatal=Unavailable):
+                issues.drop(client, task)
+
+    @contextmanager
+    def _reporting(
+        self, client: Client, subject: str, is_fatal: type[MeshError] | None = None
+    ) -> Iterator[None]:
+        """Print an error once, and go on. One of the class *is_fatal* ends the whole poll."""
+        try:
+            yield
+        except MeshError as error:
+            if is_fatal is not None and isinstance(error, is_fatal):
+                raise
+            # A conflict means that the task has changed since it was read.
+            if error.code != Conflict.code:
+                earlier, self._errors[subject] = self._earlier_errors.get(subject), error
+                if earlier is None or earlier.code != error.code:
+                    hint = f" — {error.hint}" if error.hint else ""
+                    client.echo(f"waiting {subject}  {error.message}{hint}")

@@ -1,0 +1,436 @@
+"""
+A stand-in for one repository on GitHub Enterprise, backed by a bare git repository.
+
+Each request and each response of an operation is validated against GitHub's OpenAPI description.
+That proves their shape. The behaviour follows GitHub's documentation, and is compared with a real
+Gitea's by the contract suite. Failed logins, 304 and injected faults are outside the description.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import itertools
+import json
+import threading
+import time
+from pathlib import Path
+from urllib.parse import parse_qsl, urlencode
+
+from attrs import define, field
+
+from mesh.worker.git.process import Git
+from tests.mesh.worker.forge.front import Front, Request, Response
+from tests.mesh.worker.forge.openapi import description, pattern_of
+from tests.mesh.worker.git.projects import ENVIRONMENT, sh
+
+WRITERS = {"owner": "admin", "bot": "write", "reviewer": "write"}
+ROUTES = []
+
+
+def route(method, rest):
+    template = "/repos/{owner}/{repo}" + rest
+
+    def register(function):
+        ROUTES.append((method, template, pattern_of(template), function))
+        return function
+
+    return register
+
+
+def now():
+    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+
+
+def refusal(status, message):
+    return status, {"message": message}
+
+
+@define
+class GitHubSite:
+    """Has the methods of `GiteaSite`. `logs` is the other host, to which job logs redirect."""
+
+    bare: Path
+    front: Front | None = None
+    logs: Front | None = None
+    slug: str = "owner/app"
+    page_size: int = 5
+    approvals: int = 0
+    is_strict: bool = False
+    has_queue: bool = False
+    has_async_merge: bool = True
+    queue: list = field(factory=list)
+    issues: dict = field(factory=dict)
+    pulls: dict = field(factory=dict)
+    events: dict = field(factory=dict)
+    comments: dict = field(factory=dict)
+    reviews: dict = field(factory=dict)
+    notes: dict = field(factory=dict)
+    runs: dict = field(factory=dict)
+    statuses: dict = field(factory=dict)
+    _results: dict = field(factory=dict)
+    _trials: dict = field(factory=dict)
+    _branches: dict = field(factory=dict)
+    _numbers: itertools.count = field(factory=lambda: itertools.count(1))
+    _ids: itertools.count = field(factory=lambda: itertools.count(1000))
+    _lock: threading.RLock = field(factory=threading.RLock)
+    variable = "GH_TOKEN"
+
+    # -- HTTP ------------------------------------------------------------------------------------
+
+    def handle(self, request: Request) -> Response:
+        user = request.headers.get("Authorization", "").removeprefix("Bearer token-of-")
+        with self._lock:
+            response = Response.of(401, {"message": "Bad credentials"})
+            if not request.path.startswith("/api/v3/"):
+                response = Response(404)
+            elif user in {*WRITERS, "app[bot]", "stranger"}:
+                response = self._operate(request, user)
+        response.headers["X-GitHub-Request-Id"] = "0"
+        return response
+
+    def _operate(self, request, user):
+        path = request.path.removeprefix("/api/v3")
+        template, match, function = next(
+            (template, match, function)
+            for method, template, pattern, function in ROUTES
+            if method == request.method and (match := pattern.fullmatch(path))
+        )
+        query = dict(parse_qsl(request.target.partition("?")[2]))
+        body, named = json.loads(request.body or "null"), match.groupdict()
+        description().check_request(request.method, template, named | query, body)
+        assert f"{named.pop('owner')}/{named.pop('repo')}" == self.slug
+        values = [int(value) if value.isdigit() else value for value in named.values()]
+        status, document, *more = function(self, *values, user=user, given=body or query)
+        headers = dict(*more)
+        key = next((k for k in ("check_runs", "statuses") if k in (document or ())), None)
+        if isinstance(items := document[key] if key else document, list):
+            size = min(int(query.get("per_page", 30)), self.page_size)
+            page = int(query.get("page", 1))
+            if len(items) > page * size:
+                link = f"{self.front.url}{request.path}?{urlencode(query | {'page': page + 1})}"
+                headers["Link"] = f'<{link}>; rel="next"'
+            items = items[(page - 1) * size :][:size]
+            document = document | {key: items} if key else items
+        document = description().response(request.method, template, status, document)
+        response = Response.of(status, document, **headers)
+        if request.method == "GET" and status == 200:
+            tag = response.headers["ETag"] = f'W/"{hashlib.sha256(response.body).hexdigest()}"'
+            if request.headers["If-None-Match"] == tag:
+                return Response(304, b"", {"ETag": tag})
+        return Response(status, b"", headers) if document is None else response
+
+    def serve_log(self, request: Request) -> Response:
+        assert "Authorization" not in request.headers
+        runs = (run for runs in self.runs.values() for run in runs.values())
+        return Response(200, next(log for run, log in runs if f"/{run['id']}" == request.path))
+
+    # -- git -------------------------------------------------------------------------------------
+
+    def _git(self, *arguments):
+        return Git(self.bare, ENVIRONMENT).run(*arguments)
+
+    def _tip(self, branch):
+        path = self.bare / "refs" / "heads" / branch
+        return path.read_text().strip() if path.exists() else None
+
+    def _trial(self, base, head):
+        """Return the tree of a merge; None for a conflict."""
+        merged = self._git("merge-tree", "--write-tree", base, head)
+        return None if merged.code else merged.output.strip()
+
+    def _commit(self, branch, tree, parents, message):
+        options = (word for parent in parents for word in ("-p", parent))
+        commit = self._git("commit-tree", tree, *options, "-m", message).output.strip()
+        self._git("update-ref", f"refs/heads/{branch}", commit)
+        return commit
+
+    def _current(self, number):
+        pull = self.pulls[number]
+        tip = self._tip(pull["head"]["ref"])
+        if pull["state"] == "open" and tip != pull["head"]["sha"]:
+            pull["head"]["sha"] = tip or pull["head"]["sha"]
+            pull |= {"updated_at": now(), "state": "open" if tip else "closed"}
+        return pull
+
+    def _detailed(self, number):
+        pull = self._current(number)
+        pair = self._tip(pull["base"]["ref"]), pull["head"]["sha"]
+        if pull["state"] != "open" or pair not in self._trials:
+            # GitHub starts to find out when it is first asked.
+            is_current = self._git("merge-base", "--is-ancestor", *pair).code == 0
+            self._trials[pair] = self._trial(*pair), is_current
+            return pull | {"merged": bool(pull["merged_at"]), "mergeable_state": "unknown"}
+        tree, is_current = self._trials[pair]
+        state = "behind" if self.is_strict and not is_current else "clean"
+        state = "dirty" if not tree else "blocked" if self._lacks_approval(number) else state
+        return pull | {"mergeable": bool(tree), "mergeable_state": state}
+
+    def _lacks_approval(self, number):
+        given = {r["user"]["login"]: r["state"] for r in self.reviews[number]}
+        approved = [user for user in WRITERS if given.get(user) == "APPROVED"]
+        return len(approved) < self.approvals
+
+    def _objection(self, number, sha):
+        pull = self._current(number)
+        if pull["state"] != "open" or sha != pull["head"]["sha"]:
+            return "Head branch was modified"
+        self._detailed(number)
+        state = self._detailed(number)["mergeable_state"]
+        return None if state == "clean" else f"Repository rule violations found: {state}"
+
+    # -- operations ------------------------------------------------------------------------------
+
+    @route("GET", "")
+    def _repository(self, **_):
+        about = {"id": 7, "owner": {"login": "owner"}, "html_url": self.url}
+        return 200, about | {"allow_merge_commit": False, "allow_squash_merge": True}
+
+    @route("GET", "/collaborators/{username}/permission")
+    def _permission(self, name, **_):
+        if name not in {*WRITERS, "stranger"}:
+            return refusal(404, "Not Found")
+        return 200, {"permission": WRITERS.get(name, "read")}
+
+    @route("GET", "/pulls")
+    def _list_pulls(self, given, **_):
+        return 200, [
+            pull
+            for pull in map(self._current, reversed(self.pulls))
+            if given["state"] in {"all", pull["state"]}
+            and given.get("head") in {None, pull["head"]["label"]}
+        ]
+
+    @route("POST", "/pulls")
+    def _create_pull(self, user, given):
+        branch, tip = given["head"], self._tip(given["head"])
+        if not tip or self._list_pulls({"state": "open", "head": f"owner:{branch}"})[1]:
+            return refusal(422, "Validation Failed")
+        number, repository = self.open_issue(user, given["title"], given["body"]), {"id": 7}
+        issue = self.issues[number]
+        issue["pull_request"] = {"url": None}
+        self.pulls[number] = {
+            **{
+                key: issue[key]
+                for key in ("number", "state", "title", "body", "user", "updated_at")
+            },
+            "html_url": f"{self.url}/pull/{number}",
+            "head": {"label": f"owner:{branch}", "ref": branch, "sha": tip, "repo": repository},
+            "base": {"ref": given["base"], "repo": repository},
+            "merged_at": None,
+            "merge_commit_sha": "0" * 40,
+        }
+        self.reviews[number], self.notes[number] = [], []
+        return 201, self.pulls[number]
+
+    @route("GET", "/pulls/{pull_number}")
+    def _get_pull(self, number, **_):
+        return (200, self._detailed(number)) if number in self.pulls else refusal(404, "Not Found")
+
+    @route("PATCH", "/pulls/{pull_number}")
+    def _edit_pull(self, number, given, **_):
+        pull = self._current(number)
+        if given.get("state") == "open" and (
+            pull["merged_at"] or not self._tip(pull["head"]["ref"])
+        ):
+            return refusal(422, "Validation Failed")
+        pull["base"]["ref"] = given.pop("base", pull["base"]["ref"])
+        pull |= given | {"updated_at": now()}
+        return 200, pull
+
+    @route("PUT", "/pulls/{pull_number}/merge")
+    def _merge(self, number, given, **_):
+        if objection := self._objection(number, given["sha"]):
+            return refusal(405, objection)
+        self.merge(number, given["merge_method"])
+        return 200, {"merged": True}
+
+    @route("PUT", "/pulls/{pull_number}/merge-async")
+    def _merge_async(self, number, given, **_):
+        if not self.has_async_merge:
+            return refusal(404, "Not Found")
+        assert not given.get("bypass_rules")
+        result, uuid = {"status": "enqueued", "details": {"message": ""}}, f"u{next(self._ids)}"
+        if objection := self._objection(number, given["sha"]):
+            result = {"status": "failed", "details": {"message": objection}}
+        elif self.has_queue:
+            self.queue += {number} - set(self.queue)
+        else:
+            merged = self.merge(number, given["merge_method"])
+            result = {"status": "merged", "details": {"message": "", "sha": merged}}
+        self._results[uuid] = result
+        asked = {"merge_method": "default", "merge_action": "default", "expected_head_sha": ""}
+        return 202, {"status": "pending", "details": {"message": "", "uuid": uuid, **asked}}
+
+    @route("GET", "/pulls/{pull_number}/merge-async/{uuid}")
+    def _merge_result(self, number, uuid, **_):
+        return 200, self._results[uuid]
+
+    @route("PUT", "/pulls/{pull_number}/update-branch")
+    def _update_branch(self, number, given, **_):
+        pull = self._current(number)
+        pair = given["expected_head_sha"], self._tip(pull["base"]["ref"])
+        self._commit(pull["head"]["ref"], self._trial(*pair), pair, "Merge the target")
+        return 202, {}
+
+    @route("GET", "/pulls/{pull_number}/reviews")
+    def _list_reviews(self, number, **_):
+        return 200, self.reviews[number]
+
+    @route("GET", "/pulls/{pull_number}/comments")
+    def _list_notes(self, number, **_):
+        return 200, self.notes[number]
+
+    @route("GET", "/commits/{ref}/check-runs")
+    def _list_runs(self, commit, **_):
+        runs = [run for run, _ in self.runs.get(commit, {}).values()]
+        return 200, {"total_count": len(runs), "check_runs": runs}
+
+    @route("GET", "/commits/{ref}/status")
+    def _list_statuses(self, commit, **_):
+        return 200, {"state": "pending", "statuses": list(self.statuses.get(commit, {}).values())}
+
+    @route("GET", "/actions/jobs/{job_id}/logs")
+    def _log(self, job, **_):
+        return 302, None, {"Location": f"{self.logs.url}/{job}"}
+
+    @route("GET", "/issues")
+    def _list_issues(self, given, **_):
+        return 200, [
+            issue
+            for issue in reversed(self.issues.values())
+            if issue["state"] == "open" and given.get("labels") in {None, *issue["labels"]}
+        ]
+
+    @route("GET", "/issues/{issue_number}")
+    def _get_issue(self, number, **_):
+        return (200, self.issues[number]) if number in self.issues else refusal(410, "Deleted")
+
+    @route("PATCH", "/issues/{issue_number}")
+    def _edit_issue(self, number, user, given):
+        self.edit_issue(user, number, **given)
+        return 200, self.issues[number]
+
+    @route("GET", "/issues/{issue_number}/events")
+    def _list_events(self, number, **_):
+        return 200, self.events[number]
+
+    @route("GET", "/issues/{issue_number}/comments")
+    def _list_comments(self, number, **_):
+        return 200, [comment for on, comment in self.comments.values() if on == number]
+
+    @route("POST", "/issues/{issue_number}/comments")
+    def _add_comment(self, number, user, given):
+        return 201, self.comment(user, number, given["body"])
+
+    @route("PATCH", "/issues/comments/{comment_id}")
+    def _edit_comment(self, comment, given, **_):
+        self.comments[comment][1].update(given)
+        return 200, self.comments[comment][1]
+
+    @route("DELETE", "/issues/comments/{comment_id}")
+    def _delete_comment(self, comment, **_):
+        self.comments.pop(comment, None)
+        return 204, None
+
+    # -- what people do --------------------------------------------------------------------------
+
+    @property
+    def url(self):
+        return f"{self.front.url}/{self.slug}"
+
+    @property
+    def git_url(self):
+        return str(self.bare)
+
+    def token(self, user="bot"):
+        return f"token-of-{user}"
+
+    def protect(self, approvals=0, *, is_strict=False):
+        self.approvals, self.is_strict = approvals, is_strict
+        hook = self.bare / "hooks" / "update"
+        hook.write_text('#!/bin/sh\n[ "$1" != refs/heads/main ] || { echo protected; exit 1; }\n')
+        hook.chmod(0o755)
+
+    def open_issue(self, user, title, body=""):
+        number = next(self._numbers)
+        self.issues[number] = {
+            "id": next(self._ids),
+            "number": number,
+            "state": "open",
+            "labels": [],
+            "title": title,
+            "body": body or None,
+            "user": {"login": user},
+            "updated_at": now(),
+            "html_url": f"{self.url}/issues/{number}",
+        }
+        self.events[number] = []
+        return number
+
+    def edit_issue(self, user, number, **fields):
+        self.issues[number] |= fields | {"updated_at": now()}
+        if number in self.pulls:
+            self.pulls[number] |= fields
+
+    def delete_issue(self, number):
+        del self.issues[number]
+
+    def label(self, number, user="reviewer"):
+        event = {"id": next(self._ids), "event": "labeled", "label": {"name": "mesh"}}
+        self.events[number].append(event | {"actor": {"login": user}, "created_at": now()})
+        self.issues[number] |= {"labels": ["mesh"], "updated_at": now()}
+
+    def unlabel(self, number):
+        self.edit_issue("reviewer", number, labels=[])
+
+    def comment(self, user, number, body):
+        comment = {"id": next(self._ids), "user": {"login": user}, "body": body}
+        self.comments[comment["id"]] = number, comment
+        self.edit_issue(user, number)
+        return comment
+
+    def report(self, commit, name, state, text=""):
+        """Report a job of Actions, whose log is *text*; or a status, if *name* has a slash."""
+        if "/" in name:
+            status = {"context": name, "state": state, "description": text, "updated_at": now()}
+            self.statuses.setdefault(commit, {})[name] = status
+            return
+        run = {
+            "id": next(self._ids),
+            "name": name,
+            "app": {"slug": "github-actions", "owner": {"login": "github"}},
+        }
+        if state != "pending":
+            run |= {"status": "completed", "conclusion": state, "completed_at": now()}
+        self.runs.setdefault(commit, {})[name] = run, text.encode()
+
+    def review(self, user, number, verdict, body="", notes=()):
+        state = {"approve": "APPROVED", "changes": "CHANGES_REQUESTED", "comment": "COMMENTED"}
+        review = {"id": next(self._ids), "user": {"login": user}, "state": state[verdict]}
+        self.notes[number] += [
+            {"pull_request_review_id": review["id"], "path": path, "line": line, "body": text}
+            for path, line, text in notes
+        ]
+        self.reviews[number].append(review | {"body": body})
+        self.pulls[number]["updated_at"] = now()
+        return review["id"]
+
+    def dismiss(self, number, review):
+        next(r for r in self.reviews[number] if r["id"] == review)["state"] = "DISMISSED"
+
+    def merge(self, number, method="merge"):
+        """Merge and delete the branch. A rebase is simplified to one commit."""
+        with self._lock:
+            pull = self._current(number)
+            branch, head = pull["base"]["ref"], pull["head"]["sha"]
+            parents = [self._tip(branch), head][: 2 if method == "merge" else 1]
+            commit = self._commit(branch, self._trial(parents[0], head), parents, pull["title"])
+            pull |= {"state": "closed", "merged_at": now(), "merge_commit_sha": commit}
+            self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
+            return commit
+
+    def pull_numbers(self):
+        return sorted(self.pulls)
+
+    def git(self, script):
+        return sh(self.bare, script)

@@ -1,0 +1,135 @@
+"""What a pull request's state calls for, and what may be written to a forge."""
+
+from __future__ import annotations
+
+import itertools
+import re
+
+import pytest
+from attrs import evolve
+from hypothesis import given
+from hypothesis import strategies as st
+
+from mesh.worker.forge import text
+from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
+from mesh.worker.forge.protocol import Job, PullRequest, Result, Review, State, Verdict
+from mesh.worknode.stage import Stage
+
+PULL = PullRequest(
+    number=1,
+    url="",
+    state=State.OPEN,
+    author="bot",
+    branch="b",
+    head="a" * 40,
+    base="main",
+    body="",
+    updated_s=0,
+)
+FAILED, PENDING = Job(name="test", result=Result.FAILED), Job(name="slow", result=Result.PENDING)
+CHANGES = Review(id=1, author="reviewer", verdict=Verdict.CHANGES_REQUESTED, body="")
+APPROVAL = evolve(CHANGES, id=2, verdict=Verdict.APPROVED)
+
+jobs = st.lists(st.builds(Job, name=st.sampled_from("ab"), result=st.sampled_from(Result)))
+reviews = st.builds(
+    Review,
+    id=st.integers(),
+    author=st.sampled_from("xy"),
+    verdict=st.from_type(Verdict),
+    body=st.just(""),
+)
+observations = st.builds(
+    Observation,
+    pull=st.just(PULL),
+    jobs=jobs,
+    target_jobs=jobs,
+    reviews=st.lists(reviews, max_size=4),
+    conflicts=st.sampled_from([(), ("file",)]),
+    now_s=st.sampled_from([0, 1e6]),
+    is_settled=st.booleans(),
+)
+
+
+@pytest.mark.parametrize(
+    ("observed", "expected"),
+    [
+        ({}, Merge),
+        ({"is_settled": False}, Wait),
+        ({"pull": evolve(PULL, is_draft=True)}, Wait),
+        ({"jobs": [FAILED]}, Return),
+        ({"jobs": [FAILED, PENDING]}, Wait),
+        ({"jobs": [FAILED, PENDING], "now_s": 601}, Return),
+        ({"jobs": [FAILED], "target_jobs": [FAILED]}, Wait),
+        ({"jobs": [FAILED], "target_jobs": [evolve(PENDING, name="test")]}, Wait),
+        ({"jobs": [FAILED], "target_jobs": [evolve(FAILED, name="other")]}, Return),
+        ({"jobs": [evolve(FAILED, result=Result.STOPPED)]}, Wait),
+        ({"reviews": [CHANGES, APPROVAL]}, Merge),
+        ({"reviews": [APPROVAL, CHANGES]}, Return),
+        ({"reviews": [CHANGES, evolve(APPROVAL, author="other")], "seen": ["review:1"]}, Wait),
+        ({"reviews": [evolve(CHANGES, author="bot")], "seen": ["review:1"]}, Merge),
+    ],
+)
+def test_decisions(observed, expected):
+    assert isinstance(decide(Observation(**{"pull": PULL, **observed}), merges=True), expected)
+
+
+@given(observations)
+def test_feedback_is_given_once_and_only_a_green_pull_request_merges(seen):
+    action = decide(seen, merges=True)
+    if isinstance(action, Return):
+        action = decide(evolve(seen, seen=action.keys), merges=True)
+        assert isinstance(action, Wait)
+    if isinstance(action, Merge):
+        assert seen.ci in {"none", "passed"} and not (seen.conflicts or seen.objectors)
+    assert not isinstance(decide(seen, merges=False), Merge)
+
+
+def test_conflicts_are_not_rounds():
+    seen = Observation(pull=PULL, conflicts=["file"], rounds=3)
+    assert not decide(seen, merges=False).asks
+    assert decide(evolve(seen, jobs=[FAILED]), merges=False).asks
+
+
+def test_only_a_merge_completes_a_task_and_nothing_disturbs_an_agent():
+    for state, recorded, stage in itertools.product(State, State, Stage):
+        step = step_for(state, recorded, stage, is_claimed=False, is_proposed=True)
+        assert (step is Step.COMPLETE) == (state is State.MERGED and stage is not Stage.DONE)
+        running = step_for(state, recorded, Stage.RUNNING, is_claimed=True, is_proposed=False)
+        assert running is Step.NOTHING
+
+
+WORDS = ["```", "\n", "\r", "@", "me", "#", "7", "GH-", "!", " ", "/issues/", "[skip ci]", "Fixes"]
+
+
+@given(st.lists(st.sampled_from(WORDS)).map("".join))
+def test_a_quoted_text_stays_text(words):
+    opening, *lines, fence = text.block(words).split("\n")
+    assert opening == f"{fence}text" and not any(fence in line for line in lines)
+    for written in ("\n".join(lines), text.title(words, "x")):
+        assert not re.search(r"@\w|(#|GH-|!|/issues/)\d|\[skip ci", written)
+
+
+@pytest.mark.parametrize(
+    ("message", "is_changed"),
+    [
+        ("Fixes #1", True),
+        ("resolved: acme/app#12", True),
+        ("x\n\nCloses https://github.com/acme/app/issues/3", True),
+        ("Add a prefix #1, see #2 and @property", False),
+    ],
+)
+def test_only_closing_references_change_in_a_commit_message(message, is_changed):
+    safe = text.without_closing(message)
+    assert (safe != message, text.without_closing(safe)) == (is_changed, safe)
+
+
+def test_the_end_of_a_log_is_its_last_error():
+    lines = ["x" * 99, "\x1b[31mFAILED test_a\x1b[0m", "##[error]Exit code 1", *["Clean up"] * 99]
+    log = "".join(f"2026-01-01T00:00:00.0000000Z {line}\n" for line in lines)
+    assert text.log_end(log, 34) == "FAILED test_a\n##[error]Exit code 1"
+
+
+def test_feedback_that_is_too_long_says_where_the_rest_is():
+    parts = text.parts(["x" * 50_000], "https://forge.example/1")
+    assert len(parts) == text.PARTS_MAX and max(map(len, parts)) <= 4_000
+    assert "https://forge.example/1" in parts[-1]
