@@ -25,7 +25,7 @@ from cli.worker.forge_options import forge_options, start_writer, take_forge_set
 from cli.worker.git_options import git_options
 from cli.worker.naming import worker_name
 from cli.worker.repository_option import RepositoryOption
-from cli.worker.sandbox_options import SandboxOptions, sandbox_options
+from cli.worker.sandbox_options import SandboxOptions, sandbox_options, trust_option
 from cli.worker.start_up import keep_awake_option, start_worker
 from cli.worker.unlanded import note_unlanded
 from mesh.core import sessions
@@ -87,6 +87,7 @@ _REPEAT_S: Final = 1.0
 @keep_awake_option
 @agent_options
 @sandbox_options
+@trust_option
 @click.option(
     "--until-empty", is_flag=True, help="Exit when no task is ready, claimed or deferred."
 )
@@ -118,11 +119,11 @@ def work(
     """
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
-    forge = take_forge_settings(more)
+    forge, trust = take_forge_settings(more), more.pop("trust") or None
     options, under = _git_settings(more), under or linked_project()
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
-        selection = {"under": under, "skills": skills, "checks": checks or None}
+        selection = {"under": under, "skills": skills, "checks": checks or None, "trust": trust}
         show_dry_run(app, agents.driver(app, words, model), selection)
         return 0
     connection = connect(app)
@@ -138,7 +139,8 @@ def work(
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
     workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
-    task_filter = {"under": under, "skills": skills, **driver.task_filter, **workspace.task_filter}
+    task_filter = {"under": under, "skills": skills, "trust": trust}
+    task_filter |= {**driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:
         task_filter["repairs"] = True
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)

@@ -34,6 +34,14 @@ wrap_option: Final = click.option(
     metavar="COMMAND",
     help="Confine with another tool, such as a container, by putting COMMAND before each command.",
 )
+trust_option: Final = click.option(
+    "--trust",
+    cls=RepositoryOption,
+    multiple=True,
+    metavar="MEMBER",
+    help="Take only tasks whose instructions this member or you wrote. Repeatable; `me` trusts "
+    "nobody else, and `author:NAME` an author of imported issues.",
+)
 _sandbox_option: Final = click.option(
     "--sandbox/--no-sandbox",
     cls=RepositoryOption,

@@ -12,10 +12,10 @@ from mesh.core.errors import Denied, NotFound
 from mesh.core.writes import SetRegister
 from mesh.triggers.effects import CREATED_BY
 from mesh.worknode.text import id_bytes, node_value
-from tests.cli.conftest import machine
+from tests.cli.conftest import founded, fresh, machine, running
 from tests.mesh.features.members import mesh_of
 
-__all__ = ["machine"]
+__all__ = ["founded", "fresh", "machine", "running"]
 
 AGENT = "@worker-1:1:1"
 
@@ -98,6 +98,7 @@ async def test_what_an_agent_writes_has_the_trust_of_its_task(tmp_path):
         assert await offered(anna, "carl") == {"From own", "From Carl's", "Other"}
 
 
+@pytest.mark.full
 def test_an_imported_issue_has_the_trust_of_its_author(tmp_path, machine):
     def issue(number, author, *commenters):
         at = "2026-01-01T00:00:00Z"
@@ -160,3 +161,16 @@ async def test_revoke_lists_the_members_open_tasks_and_can_pause_them(tmp_path):
         assert await offered(anna) == {"Own", "Carl's"}
         assert (await anna.do("revoke", who="carl", pause=True, yes=True))["paused"]
         assert await offered(anna) == {"Own"}
+
+
+@pytest.mark.full
+def test_a_worker_leaves_untrusted_tasks_and_why_says_so(tmp_path, running):
+    issue = {"number": 1, "title": "Theirs", "state": "OPEN", "author": {"login": "zed"}}
+    (tmp_path / "issues.json").write_text(json.dumps([issue]))
+    running.ok("import", str(tmp_path / "issues.json"))
+    running.ok("create", "Own")
+    assert running.run("work", "--trust", "nobody", "--", "true", cwd=tmp_path).returncode == 3
+    run = running.run("work", "--trust", "me", "--until-empty", "--", "true", cwd=tmp_path)
+    assert "Own" in run.stdout and "Theirs" not in run.stdout, run
+    (theirs,) = running.ok("ready")
+    assert "author:zed" in running.run("why", theirs["id"]).stdout
