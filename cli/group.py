@@ -15,124 +15,107 @@ from cli.app import App
 from cli.parsing import fast_path, suggestions
 from cli.parsing.options import global_options, pass_app
 from mesh.core.errors import LocalError
-from mesh.operations.specs import FAMILIES, GROUPS, OPERATIONS
+from mesh.operations.specs import GROUPS, OPERATIONS
 from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeMissing
 
-#: Hand-written commands by help section: import path and summary. All others are built from
-#: operation specs.
-HANDWRITTEN: Final[Mapping[str, Mapping[str, tuple[str, str]]]] = {
-    "Mesh and nodes": {
-        "init": ("cli.commands.init:init", "Create a mesh with this machine as its first member."),
-        "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
-        "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
-        "up": ("cli.commands.up_down:up", "Start the node in the background."),
-        "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
-        "status": ("cli.commands.status:status", OPERATIONS["status"].help),
-        "sync": ("cli.commands.invite_sync:sync", OPERATIONS["sync"].help),
-        "leave": ("cli.commands.access:leave", OPERATIONS["leave"].help),
-        "config": ("cli.commands.config:config", "Show or change the node's settings."),
-        "service": (
-            "cli.commands.service:service",
-            "Run the node or a worker as a system service.",
-        ),
-        "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
-        "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
-        "restore": (
-            "cli.commands.backup:restore",
-            "Restore a node's data directory from a backup.",
-        ),
-        "encryption": (
-            "cli.commands.encryption:group",
-            "Encrypt, lock or unlock the node's data directory.",
-        ),
-        "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the node's data."),
-    },
-    "Permissions": {
-        "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
-        "revoke": ("cli.commands.access:revoke", OPERATIONS["revoke"].help),
-        "recover": ("cli.commands.access:recover", OPERATIONS["recover"].help),
-        "adopt": ("cli.commands.access:adopt", OPERATIONS["adopt"].help),
-        "audit": ("cli.commands.access:audit", OPERATIONS["audit"].help),
-    },
-    "Work": {
-        "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
-        "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
-        "sandbox": (
-            "cli.commands.sandbox:sandbox",
-            "Run a command confined, as `mesh work --sandbox` would.",
-        ),
-        "drain": (
-            "cli.commands.work:drain",
-            "Let `mesh work` finish its running tasks and exit.",
-        ),
-    },
-    "Queue": {
-        "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
-    },
-    "Agents and memory": {
-        "setup": (
-            "cli.commands.setup:setup",
-            "Connect a coding agent to the mesh through its hooks.",
-        ),
-        "install-hooks": (
-            "cli.commands.git:install_hooks",
-            "Install git hooks that record commits and failed checks.",
-        ),
-        "git-hook": (
-            "cli.commands.git:git_hook",
-            "Run the hooks of `install-hooks` (called by git).",
-        ),
-    },
-    "Git": {
-        "land": (
-            "cli.commands.landing:land",
-            "Merge approved tasks into a git branch and push it.",
-        ),
-        "diff": ("cli.commands.landing:diff", OPERATIONS["diff"].help),
-        "link": ("cli.commands.landing:link", OPERATIONS["link"].help),
-    },
-    "Processes": {
-        "spawn": ("cli.commands.processes:spawn", OPERATIONS["spawn"].help),
-        "logs": ("cli.commands.processes:logs", OPERATIONS["logs"].help),
-    },
-    "Health": {
-        "health": ("cli.commands.health:health", OPERATIONS["health"].help),
-    },
-    "Items": {"export": ("cli.commands.export:export", OPERATIONS["export"].help)},
-    "Reports and queries": {"sql": ("cli.commands.sql:sql", OPERATIONS["sql"].help)},
-    "Imports": {
-        "import": (
-            "cli.commands.imports:import_",
-            "Import tasks from another tracker or a list.",
-        ),
-        "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
-        "bridge": ("cli.commands.bridge:bridge", "Share tasks with Claude Flow's agents."),
-    },
-    "Web UI and HTTP": {"ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help)},
-    "Simulation": {
-        "sim": ("cli.commands.sim:sim", "Simulate a mesh under faults, in virtual time."),
-    },
-    "Help": {
-        "help": ("cli.commands.help:help_", "Show help for a command, or list all commands."),
-    },
+#: Hand-written commands: import path and summary. All others are built from operation specs.
+HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
+    "init": ("cli.commands.init:init", "Create a mesh with this machine as its first member."),
+    "invite": ("cli.commands.invite_sync:invite", OPERATIONS["invite"].help),
+    "join": ("cli.commands.join:join", "Join an existing mesh and copy its data."),
+    "up": ("cli.commands.up_down:up", "Start the node in the background."),
+    "down": ("cli.commands.up_down:down", OPERATIONS["down"].help),
+    "status": ("cli.commands.status:status", OPERATIONS["status"].help),
+    "sync": ("cli.commands.invite_sync:sync", OPERATIONS["sync"].help),
+    "leave": ("cli.commands.access:leave", OPERATIONS["leave"].help),
+    "config": ("cli.commands.config:config", "Show or change the node's settings."),
+    "service": ("cli.commands.service:service", "Run the node or a worker as a system service."),
+    "upgrade": ("cli.commands.upgrade:upgrade", OPERATIONS["upgrade"].help),
+    "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
+    "restore": ("cli.commands.backup:restore", "Restore a node's home from a backup."),
+    "encryption": ("cli.commands.encryption:group", "Encrypt, lock or unlock the node's home."),
+    "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the node's data."),
+    "approve": ("cli.commands.approve:approve", OPERATIONS["approve"].help),
+    "revoke": ("cli.commands.access:revoke", OPERATIONS["revoke"].help),
+    "recover": ("cli.commands.access:recover", OPERATIONS["recover"].help),
+    "adopt": ("cli.commands.access:adopt", OPERATIONS["adopt"].help),
+    "audit": ("cli.commands.access:audit", OPERATIONS["audit"].help),
+    "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
+    "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
+    "sandbox": (
+        "cli.commands.sandbox:sandbox",
+        "Run a command confined, as `mesh work --sandbox` would.",
+    ),
+    "drain": ("cli.commands.work:drain", "Let `mesh work` finish its running tasks and exit."),
+    "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
+    "setup": ("cli.commands.setup:setup", "Connect a coding agent to the mesh through its hooks."),
+    "install-hooks": (
+        "cli.commands.git:install_hooks",
+        "Install git hooks that record commits and failed checks.",
+    ),
+    "git-hook": ("cli.commands.git:git_hook", "Run the hooks of `install-hooks` (called by git)."),
+    "land": ("cli.commands.landing:land", "Merge approved tasks into a git branch and push it."),
+    "diff": ("cli.commands.landing:diff", OPERATIONS["diff"].help),
+    "link": ("cli.commands.landing:link", OPERATIONS["link"].help),
+    "spawn": ("cli.commands.processes:spawn", OPERATIONS["spawn"].help),
+    "logs": ("cli.commands.processes:logs", OPERATIONS["logs"].help),
+    "health": ("cli.commands.health:health", OPERATIONS["health"].help),
+    "export": ("cli.commands.export:export", OPERATIONS["export"].help),
+    "sql": ("cli.commands.sql:sql", OPERATIONS["sql"].help),
+    "import": ("cli.commands.imports:import_", "Import tasks from another tracker or a list."),
+    "migrate": ("cli.commands.imports:migrate", "Move a SQLite task file into this mesh."),
+    "bridge": ("cli.commands.bridge:bridge", "Share tasks with Claude Flow's agents."),
+    "ui": ("cli.commands.ui:ui", OPERATIONS["ui"].help),
+    "sim": ("cli.commands.sim:sim", "Simulate a mesh under faults, in virtual time."),
+    "help": ("cli.commands.help:help_", "Show help for a command, or list all commands."),
+}
+#: The sections of `mesh help --all` and of the command reference.
+_SECTIONS: Final = {
+    "Plan work": (
+        "create batch import show list tree search update edit comment dep move assign defer "
+        "close cancel reopen archive delete unarchive attach file kind export migrate"
+    ),
+    "Work on a task": (
+        "ready claim progress done fail release renew handoff steal wait ask escalate prime "
+        "continue"
+    ),
+    "Run agents and land code": (
+        "work drain land link sandbox setup install-hooks git-hook hook mcp bridge spawn register "
+        "ps stop restart"
+    ),
+    "Review and follow": (
+        "report ui review diff why answer questions redrive pause resume agents backlog regions "
+        "artifacts usage log logs history watch order view sql"
+    ),
+    "Memory and messages": ("decide remember recall error tell inbox emit"),
+    "Rules and automation": (
+        "gate plan breakdown budget trigger escalation membrane levels voters"
+    ),
+    "Members and permissions": (
+        "init invite join approve leave peers forget rename roles role grant restrict revoke "
+        "adopt recover token audit redact"
+    ),
+    "Run a node": (
+        "up down status sync health stats doctor config service upgrade backup restore encryption "
+        "sim help"
+    ),
 }
 
 
-def _sections() -> dict[str, dict[str, str]]:
-    """Return every command's summary by section, without importing the commands."""
-    titles = dict.fromkeys([*(group.title for group in FAMILIES), *HANDWRITTEN])
-    found = {t: {name: line for name, (_, line) in HANDWRITTEN.get(t, {}).items()} for t in titles}
-    for group in FAMILIES:
-        for operation in group.operations:
-            if operation.is_command:
-                word = operation.words[0]
-                line = GROUPS.get(word, operation.help)
-                found.setdefault(group.title, {}).setdefault(word, line)
-    return {title: section for title, section in found.items() if section}
+def _summaries() -> dict[str, str]:
+    """Return every command's summary, without importing the commands."""
+    found = {name: line for name, (_, line) in HANDWRITTEN.items()}
+    for operation in OPERATIONS.values():
+        if operation.is_command:
+            found.setdefault(operation.words[0], GROUPS.get(operation.words[0], operation.help))
+    return found
 
 
-COMMANDS: Final[Mapping[str, Mapping[str, str]]] = _sections()
+SUMMARIES: Final[Mapping[str, str]] = _summaries()
+COMMANDS: Final[Mapping[str, Sequence[str]]] = {
+    title: names.split() for title, names in _SECTIONS.items()
+}
 
 
 #: The commands that `mesh --help` shows. It must fit on one screen; `mesh help --all` has the rest.
@@ -145,29 +128,27 @@ _COMMON: Final = {
 
 def write_commands(formatter: click.HelpFormatter, sections: Mapping[str, Iterable[str]]) -> None:
     """Write each section's commands with their summaries."""
-    summaries = {name: line for section in COMMANDS.values() for name, line in section.items()}
     for title, names in sections.items():
         with formatter.section(title):
-            formatter.write_dl([(name, summaries[name]) for name in names])
+            formatter.write_dl([(name, SUMMARIES[name]) for name in names])
 
 
 class _Commands(click.Group):
     """A group that loads its commands lazily."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
-        return [name for section in COMMANDS.values() for name in section]
+        return list(SUMMARIES)
 
     def get_command(
         self,
         ctx: click.Context,  # noqa: ARG002 - as above
         cmd_name: str,
     ) -> click.Command | None:
-        for section in HANDWRITTEN.values():
-            if cmd_name in section:
-                module, _, attribute = section[cmd_name][0].partition(":")
-                found = getattr(importlib.import_module(module), attribute)
-                assert isinstance(found, click.Command)
-                return found
+        if cmd_name in HANDWRITTEN:
+            module, _, attribute = HANDWRITTEN[cmd_name][0].partition(":")
+            found = getattr(importlib.import_module(module), attribute)
+            assert isinstance(found, click.Command)
+            return found
         from cli.parsing.from_spec import command_of, group_of  # noqa: PLC0415 - `--help` needs none
 
         if cmd_name in GROUPS:

@@ -8,6 +8,7 @@ state, not the printed text.
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.machine import ROOT, Machine
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -110,3 +112,30 @@ def test_the_guide_to_files_runs(reader: Reader) -> None:
     reader.follow("guides/files.md")
     assert (reader.folder / "results" / "timings.txt").read_text() == "42 ms\n"
     assert [file["state"] for file in reader.first.ok("file", "list", "Benchmark")] == ["deleted"]
+
+
+def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None:
+    """A script stands in for the coding agent, and the worker exits when it has finished."""
+    page = (ROOT / "README.md").read_text()
+    origin = make_origin(reader.folder)
+    sh(
+        clone(origin, "shop"),
+        r"printf 'test:\n\ttest -e health\n' > Makefile; git add .; git commit -qm t; git push -q",
+    )
+    agent = "--until-empty --agent custom"
+    script = re.sub(r"^pipx .*\n", "", BLOCK.findall(page)[1], flags=re.MULTILINE)
+    script = script.replace("--agent claude", agent).replace("~/shop", "shop")
+    script = script.replace("'make test'", "'make test' -- sh -c 'touch health; echo DONE: added'")
+    if shutil.which("bwrap") is None:
+        script = script.replace("--sandbox", "")
+    identity = " ".join(f"{name}={value}" for name, value in ENVIRONMENT.items())
+    reader.type(f"export {identity} XDG_CACHE_HOME={reader.folder}/cache\n{script}")
+    assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
+
+    uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
+    join, invite, create, simulate, steal, up = re.findall(r"`(mesh [^`]+)`", uses)
+    reader.type(invite)
+    reader.type("\n".join(["# On the second machine", join, "mesh down", create, up, steal]))
+    reader.type(simulate)
+    converge(reader.second, reader.first)
+    assert reader.first.ok("show", "/Fix the typo")["kind"] == "task"

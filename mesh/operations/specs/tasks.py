@@ -357,7 +357,7 @@ _STEAL: Final = Operation(
     ),
     effect="write",
     acts=True,
-    help="Claim a task that is meant for another region (group of machines).",
+    help="Claim a task that is meant for another region.",
     text="It prefers the nearest region that has more ready tasks than idle agents. Idle workers "
     "do this automatically. If this node may not claim in a swarm that has opted in with "
     "`--allow`, it waits up to 10 s for a one-day grant.",
@@ -373,7 +373,7 @@ _REGIONS: Final = Operation(
     "regions",
     "mesh.features.tasks.regions:regions",
     effect="read",
-    help="Show the agents and tasks in each region (a named group of machines).",
+    help="Show the agents and tasks in each region.",
     text="`running` agents have claimed a task, in any region; `idle` ones are waiting for one. "
     "`heard_s` is the age of the region's latest report, and `helped` counts the tasks that it "
     "has done for each other region.",

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cli.app import App
-from cli.group import COMMANDS, run
+from cli.group import COMMANDS, SUMMARIES, run
 from mesh.core.errors import UsageError
 
 SCREEN_LINES = 42
@@ -36,3 +36,7 @@ def test_help_all_lists_every_command_once(capsys: pytest.CaptureFixture[str]) -
 def test_help_all_refuses_a_topic() -> None:
     with pytest.raises(UsageError):
         run(App(), ["help", "--all", "create"])
+
+
+def test_every_command_is_in_one_section() -> None:
+    assert sorted(name for names in COMMANDS.values() for name in names) == sorted(SUMMARIES)

@@ -19,7 +19,7 @@ from mesh.worknode.text import parse_duration
 
 
 def test_every_command_has_a_renderer() -> None:
-    handwritten = {name for section in HANDWRITTEN.values() for name in section}
+    handwritten = set(HANDWRITTEN)
     for operation in OPERATIONS.values():
         if operation.is_command and operation.name not in {*handwritten, *RUNNERS}:
             assert callable(renderer_of(operation))
