@@ -135,7 +135,7 @@ def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
     join, invite, create, simulate, steal, up = re.findall(r"`(mesh [^`]+)`", uses)
     reader.type(invite)
-    reader.type("\n".join(["# On the second machine", join, "mesh down", create, up, steal]))
+    reader.type(f"# On the second machine\n{join}\nmesh down\n{create}\n{up}\n{steal}")
     reader.type(simulate)
     converge(reader.second, reader.first)
     assert reader.first.ok("show", "/Fix the typo")["kind"] == "task"
