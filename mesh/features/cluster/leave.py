@@ -134,8 +134,8 @@ async def _hand_over_files(node: Node, deadline_s: float) -> None:
         if trio.current_time() >= deadline_s:
             names = ", ".join(f"{record.name!r:.80}" for record in waiting[:3])
             raise Unavailable(
-                f"cannot leave the mesh: no other member has a copy of {len(waiting)} file(s) "
-                f"yet, such as {names}",
+                f"cannot leave the mesh: no other permanent member has a copy of {len(waiting)} "
+                f"file(s) yet, such as {names}",
                 hint="keep a member with a current version and free file storage online and raise "
                 "--timeout, or abandon the files with --force",
             )

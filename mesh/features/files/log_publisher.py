@@ -12,8 +12,8 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.features.files.attach import NewFile, attach_path
+from mesh.features.files.retention import is_present
 from mesh.features.files.storage import FileStorage
-from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context

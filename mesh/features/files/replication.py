@@ -19,9 +19,14 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.core.writes import AddToSet, RemoveFromSet
 from mesh.features.files.fetch import ensure_local
-from mesh.features.files.retention import DAY_S, is_live
+from mesh.features.files.retention import (
+    DAY_S,
+    is_kept_elsewhere,
+    is_live,
+    is_permanent,
+    may_discard,
+)
 from mesh.features.files.storage import FileStorage
-from mesh.features.files.views import is_present
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
@@ -40,7 +45,8 @@ SWEEP_S: Final = 600.0
 ABSENT_S: Final = 600.0
 #: The pause after a failed download. It doubles up to `SWEEP_S`.
 RETRY_S: Final = 5.0
-#: Blobs that no record names, and abandoned partial downloads, are removed after this long.
+#: A blob is removed once this process has seen it without a record for this long. So is a partial
+#: download that has not grown.
 ORPHAN_S: Final = DAY_S
 #: Each blob is verified again after this long, and about this much in one sweep.
 VERIFY_S: Final = 7 * DAY_S
@@ -65,6 +71,8 @@ class Replicator:
     _has_work: trio.Event = field(factory=trio.Event)
     #: Every holder that a reviewed record named, and whether it was considered reliable then.
     _reliable: dict[NodeKey, bool] = field(factory=dict)
+    #: When each blob without a record was first found so.
+    _orphaned_s: dict[bytes, float] = field(factory=dict)
     _sweep_due_s: float = 0.0
 
     async def run(self) -> None:
@@ -109,7 +117,10 @@ class Replicator:
             records = (await storage.index()).with_digest(digest)
             live = [record for record in records if is_live(node, record)]
             is_stored = storage.blobs.has(digest)
-            if records and not live and (is_stored or storage.blobs.partial_size(digest)):
+            if records:
+                self._orphaned_s.pop(digest, None)
+            has_bytes = is_stored or storage.blobs.partial_size(digest)
+            if records and not live and has_bytes and may_discard(node):
                 await storage.run(storage.blobs.remove, digest)
             for record in live:
                 if node.node_key not in record.holders:
@@ -133,7 +144,7 @@ class Replicator:
             self._reliable.setdefault(key, self._is_reliable(key)) for key in record.holders
         )
         others = self._online() - record.holders
-        candidates = [key for key in others if is_present(self.node, key)]
+        candidates = [key for key in others if is_permanent(self.node, key)]
         own, digest = self.node.node_key, record.digest
         return copy_delay_s(own, digest, record.size, copies=copies, candidates=candidates)
 
@@ -143,7 +154,7 @@ class Replicator:
         if silent_s is None:
             silent_s = (now.mono_ms - self.node.began_ms) / 1000
         is_responsive = silent_s < ABSENT_S or holder in self.node.beats.alive(now)
-        return is_responsive and is_present(self.node, holder)
+        return is_responsive and is_permanent(self.node, holder)
 
     def _online(self) -> set[NodeKey]:
         """Return the peers that are online, except those known not to support file transfer."""
@@ -154,7 +165,7 @@ class Replicator:
     def _may_confirm(self, record: FileRecord) -> bool:
         own = self.node.node_key
         op = Op(OP_ADD, 0, record.id, (), SetAdd(NS_COMMENT, COPIES, own, ()))
-        return is_present(self.node, own) and would_be_valid(self.node.replica, own, op)
+        return is_permanent(self.node, own) and would_be_valid(self.node.replica, own, op)
 
     async def _copy_files(self) -> None:
         while True:
@@ -196,7 +207,7 @@ class Replicator:
         return record
 
     async def _sweep_disk(self) -> None:
-        """Delete old blobs that no file record refers to, and re-hash those due for a check."""
+        """Delete blobs that have long had no file record, and re-hash those due for a check."""
         storage, now_ms = self.storage, self.node.now().wall_ms
         stored = await storage.run(storage.blobs.scan)
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
@@ -204,12 +215,23 @@ class Replicator:
         for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):
             async with storage.lock:
                 records = (await storage.index()).with_digest(digest)
-                if not records and now_ms - info.verified_ms > ORPHAN_S * 1000:
+                if not records and self._is_abandoned(digest):
                     await storage.run(storage.blobs.remove, digest)
             if records and budget > 0 and _is_suspect(records[0], info, now_ms):
                 budget -= info.size
                 if not await storage.run(storage.blobs.verify, digest):
                     self.node.log(Log("warning", "file.corrupted", (("sha256", digest.hex()),)))
+
+    def _is_abandoned(self, digest: bytes) -> bool:
+        """Whether the grace period of a blob without a record is over. The first call starts it."""
+        now_s = trio.current_time()
+        if not may_discard(self.node):
+            self._orphaned_s.clear()
+            return False
+        if now_s - self._orphaned_s.setdefault(digest, now_s) <= ORPHAN_S:
+            return False
+        del self._orphaned_s[digest]
+        return True
 
 
 def _is_suspect(record: FileRecord, info: BlobInfo, now_ms: int) -> bool:
@@ -224,12 +246,12 @@ async def replicate(node: Node, quota: Callable[[], int | None] = lambda: None) 
 
 
 async def sole_copies(node: Node) -> list[FileRecord]:
-    """Return the attached files stored here of which no other member has reported a copy."""
+    """Return the attached files stored here of which no other permanent member has a copy."""
     storage = FileStorage.of(node)
     return [
         record
         for record in (await storage.index()).records.values()
-        if not any(key != node.node_key and is_present(node, key) for key in record.holders)
+        if not is_kept_elsewhere(node, record)
         and is_live(node, record)
         and storage.blobs.has(record.digest)
     ]

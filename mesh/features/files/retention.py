@@ -9,12 +9,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from capability.ids import TRASH, WorknodeId
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.hlc import milliseconds
+from mesh.engine.hello import is_member
 from mesh.node.node import Node
+from mesh.replica.transient import is_ephemeral
 from mesh.worknode.files import FileRecord
 from mesh.worknode.names import ancestors_of, is_archived
+from mesh.worknode.node_profile import has_left
 from mesh.worknode.reading import register
 
 #: The register, on any item, that sets the retention period of its subtree in seconds.
@@ -84,6 +87,43 @@ def is_live(node: Node, record: FileRecord) -> bool:
         return True
     expires = expires_ms(node, record)
     return expires is None or expires > node.now().wall_ms
+
+
+def may_discard(node: Node) -> bool:
+    """
+    Whether this node's state is complete enough to conclude that a stored file is not needed.
+
+    During a first download, a repair or a key change, a record or its pin may be yet to come. A
+    revoked node has lost records that a new key can write again.
+    """
+    replica = node.replica
+    return not (
+        replica.entry_store.is_behind
+        or replica.recovery.is_active
+        or replica.reissue.is_active
+        or replica.writer.blocked
+        or replica.writer.session_grants.revocation_reason()
+    )
+
+
+def is_present(node: Node, key: NodeKey) -> bool:
+    """Whether the node with this key is still a member of the cluster, even if it is offline."""
+    return is_member(node.replica, key, node.now()) and not has_left(node.replica.store, key)
+
+
+def is_permanent(node: Node, key: NodeKey) -> bool:
+    """Whether a copy under this key counts: it is a member's, and not ephemeral or replaced."""
+    replica = node.replica
+    return (
+        is_present(node, key)
+        and key not in replica.reissue.former_keys
+        and not is_ephemeral(replica, key)
+    )
+
+
+def is_kept_elsewhere(node: Node, record: FileRecord) -> bool:
+    """Whether another permanent member has confirmed a copy."""
+    return any(key != node.node_key and is_permanent(node, key) for key in record.holders)
 
 
 def _is_waiting(node: Node, task: WorknodeId) -> bool:

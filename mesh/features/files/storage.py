@@ -10,7 +10,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.errors import Precondition
-from mesh.features.files.retention import is_live
+from mesh.features.files.retention import is_kept_elsewhere, is_live, may_discard
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage.blobs import BlobStore
@@ -118,8 +118,10 @@ class FileStorage:
     def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
         """Whether a blob is only cached here, and can be evicted: other nodes keep its replicas."""
         records = index.with_digest(digest)
-        return bool(records) and all(
-            record.holders and self.node.node_key not in record.holders
+        if not records or not may_discard(self.node):
+            return False
+        return all(
+            self.node.node_key not in record.holders and is_kept_elsewhere(self.node, record)
             for record in records
             if is_live(self.node, record)
         )

@@ -7,14 +7,12 @@ from typing import Final, Literal, TypedDict
 
 from capability.ids import NodeKey
 from mesh.core.errors import NotFound
-from mesh.engine.hello import is_member
-from mesh.features.files.retention import expires_ms, is_live
+from mesh.features.files.retention import expires_ms, is_live, is_present
 from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.worknode.files import FileRecord, file_record
 from mesh.worknode.names import short_id
-from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
 
@@ -68,11 +66,6 @@ def file_view(context: Context, record: FileRecord) -> FileView:
 def holders(node: Node, record: FileRecord) -> list[NodeKey]:
     """Return the cluster members that have reported storing a copy of an attached file."""
     return sorted(key for key in record.holders if is_present(node, key))
-
-
-def is_present(node: Node, key: NodeKey) -> bool:
-    """Whether the node with this key is still a member of the cluster, even if it is offline."""
-    return is_member(node.replica, key, node.now()) and not has_left(node.replica.store, key)
 
 
 async def find_files(context: Context, reference: str) -> list[FileRecord]:

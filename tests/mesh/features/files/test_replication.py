@@ -102,25 +102,20 @@ async def test_corrupted_copies_are_fetched_again(tmp_path: Path) -> None:
         assert await read(anna, file, wait=WAIT_S) == DATA
 
 
-async def test_the_sweep_repairs_a_damaged_copy_and_removes_orphans(tmp_path: Path) -> None:
+async def test_the_sweep_repairs_a_damaged_copy(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
         file = await attach(anna, "/", DATA)
         await mesh.agree(anna, ben)
         async with replicating(ben):
             await wait_for_copies(anna, file, 2)
-        old, new = (blob(anna, {"sha256": digit * 64}) for digit in "01")
-        for path in (old, new, blob(anna, file)):
-            path.write_bytes(DATA[::-1])
-        for path in (old, blob(anna, file)):
-            os.utime(path, (0, 0))
+        blob(anna, file).write_bytes(DATA[::-1])
+        os.utime(blob(anna, file), (0, 0))
         async with replicating(anna):
-            await until(lambda: not old.exists())
             store, digest = FileStorage.of(anna.node).blobs, bytes.fromhex(file["sha256"])
             await until(lambda: store.has(digest) and store.path(digest).stat().st_mtime > 0)
             await wait_for_copies(anna, file, 2)
         assert blob(anna, file).read_bytes() == DATA
-        assert new.exists()
 
 
 async def test_a_download_is_resumed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

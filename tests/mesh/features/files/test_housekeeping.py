@@ -1,0 +1,81 @@
+"""Housekeeping removes only what nobody needs, at a cost that does not grow with the store."""
+
+import os
+
+import pytest
+
+from mesh.core.errors import Precondition
+from mesh.features.files import replication
+from mesh.features.files.replication import Replicator, sole_copies
+from mesh.features.files.storage import FileStorage
+from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
+from tests.mesh.features.files.test_replication import WAIT_S, replicating
+from tests.mesh.features.members import mesh_of
+
+pytestmark = pytest.mark.integration
+
+
+def sweeper(member, monkeypatch):
+    """Return a replicator whose every review is a sweep."""
+    monkeypatch.setattr(replication, "SWEEP_S", 0)
+    return Replicator(member.node, FileStorage.of(member.node))
+
+
+async def old_orphan(member):
+    await attach(member, "/", b"makes the folder")
+    path = blob(member, {"sha256": "0" * 64})
+    path.write_bytes(b"no record")
+    os.utime(path, (0, 0))
+    return path
+
+
+async def test_the_grace_period_starts_when_the_record_is_missed(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        orphan, replicator = await old_orphan(mesh.anna), sweeper(mesh.anna, monkeypatch)
+        for _ in range(2):
+            await replicator.review()
+        assert orphan.exists()
+        monkeypatch.setattr(replication, "ORPHAN_S", 0)
+        await replicator.review()
+        assert not orphan.exists()
+
+
+@pytest.mark.parametrize("cause", ["repair", "revocation"])
+async def test_nothing_is_removed_while_records_may_be_missing(tmp_path, monkeypatch, cause):
+    monkeypatch.setattr(replication, "ORPHAN_S", 0)
+    async with mesh_of(tmp_path) as mesh:
+        ben = await mesh.join("ben")
+        orphan, task = await old_orphan(ben), await ben.new("task")
+        expired = blob(ben, await attach(ben, task, b"its pin may be missing"))
+        await ben.do("done", node=task)
+        await mesh.agree(mesh.anna, ben)
+        writer, replicator = ben.node.replica.writer, sweeper(ben, monkeypatch)
+        advance(monkeypatch, ben.node, 31)
+        with monkeypatch.context() as patch:
+            if cause == "repair":
+                patch.setattr(writer, "blocked", "recovering")
+            else:
+                patch.setattr(type(writer.session_grants), "revocation_reason", lambda _: "revoked")
+            for _ in range(2):
+                await replicator.review()
+        assert (orphan.exists(), expired.exists()) == (True, True)
+        await replicator.review()
+        assert (orphan.exists(), expired.exists()) == (True, False)
+
+
+async def test_copies_on_ephemeral_members_do_not_count(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        runners = [await mesh.join(f"ci{n}", ephemeral=True) for n in range(3)]
+        for runner in runners:
+            await mesh.agree(anna, *runners)
+            file = await attach(runner, "/", b"artifact")
+        await mesh.agree(anna, *runners)
+        assert await wait_for_copies(anna, file, 3) == ["ci0", "ci1", "ci2"]
+        assert len(await sole_copies(runners[0].node)) == 1
+        await read(anna, file, wait=WAIT_S)
+        FileStorage.of(anna.node).quota = lambda: 10
+        with pytest.raises(Precondition):
+            await attach(anna, "/", b"evicts")
+        async with replicating(anna):
+            assert "anna" in await wait_for_copies(anna, file, 4)
