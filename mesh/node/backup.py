@@ -26,7 +26,7 @@ from mesh.core.chunks import META_BACKFILL
 from mesh.core.errors import Conflict, NotHereYet, StorageError, UsageError
 from mesh.core.version import VERSION
 from mesh.replica.write.genesis import META_MESH
-from mesh.storage import Home, SqliteStore, blobs
+from mesh.storage import Home, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
@@ -81,7 +81,7 @@ def back_up(
         wall_ms: The current time.
         passphrase_file: Contains the encryption passphrase; without it the result is a plain zip
             file.
-        with_files: Also include the attached files that this node stores.
+        with_files: Also include the attached files and attempt logs that this node stores.
 
     Raises:
         UsageError: The passphrase file is empty or unreadable.
@@ -153,6 +153,8 @@ def _write(part: Path, home: Home, copy: Path, facts: dict[str, Any], *, with_fi
                 with path.open("rb") as source, archive.open(name, "w", force_zip64=True) as sink:
                     sums[name] = copy_with_checksum(source, sink)
             files = _add_blobs(archive, BlobStore.of(home.path)) if with_files else 0
+            if with_files:
+                _add_logs(archive, home.path)
             manifest = {
                 "format": FORMAT,
                 "version": VERSION,
@@ -181,6 +183,18 @@ def _add_blobs(archive: zipfile.ZipFile, store: BlobStore) -> int:
                 archive.write(store.path(digest), name, compress_type=zipfile.ZIP_STORED)
                 count += 1
     return count
+
+
+def _add_logs(archive: zipfile.ZipFile, home: Path) -> None:
+    """Add the attempt logs, which a node without peers does not attach. Zip checks their CRC."""
+    for name in attempt_logs.log_names(home):
+        # A log may be pruned meanwhile.
+        with (
+            suppress(FileNotFoundError),
+            (home / name).open("rb") as source,
+            archive.open(name, "w") as sink,
+        ):
+            shutil.copyfileobj(source, sink)
 
 
 def _encrypt(archive: Path, part: Path, passphrase: bytes) -> None:

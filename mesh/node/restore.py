@@ -39,7 +39,7 @@ from mesh.node.backup import (
 from mesh.node.repair import repair_home
 from mesh.node.swap import remove
 from mesh.replica.repair.recovery import META_BLOCKED, META_RESTORED
-from mesh.storage import Home, HomeExists, SqliteStore, blobs
+from mesh.storage import Home, HomeExists, SqliteStore, attempt_logs, blobs
 from mesh.storage.blobs import BlobStore, BlobWriter
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
@@ -161,6 +161,7 @@ def _unpack(file: Any, source: Path, staging: Path) -> dict[str, Any]:
                     sink.flush()
                     full_fsync(sink.fileno())
             _unpack_blobs(archive, source, BlobStore.of(staging))
+            _unpack_logs(archive, staging)
             return manifest
     except (zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError) as error:
         raise _invalid_backup(source, str(error)) from error
@@ -177,6 +178,21 @@ def _unpack_blobs(archive: zipfile.ZipFile, source: Path, store: BlobStore) -> N
                 if name != f"{blobs.FOLDER}/{writer.digest.hex()}":
                     raise _invalid_backup(source, f"{name!r:.80} does not match its hash")
                 writer.commit()
+
+
+def _unpack_logs(archive: zipfile.ZipFile, staging: Path) -> None:
+    for name in filter(attempt_logs.LOG_NAME.fullmatch, archive.namelist()):
+        with archive.open(name) as packed, _with_folders(staging / name).open("wb") as sink:
+            os.fchmod(sink.fileno(), 0o600)
+            shutil.copyfileobj(packed, sink)
+            sink.flush()
+            full_fsync(sink.fileno())
+
+
+def _with_folders(log: Path) -> Path:
+    for folder in (log.parent.parent, log.parent):
+        folder.mkdir(mode=0o700, exist_ok=True)
+    return log
 
 
 def _invalid_backup(source: Path, reason: str) -> Precondition:
@@ -227,6 +243,8 @@ def _put_in_place(staging: Home, home: Home) -> None:
     for digest in staged.scan():
         store.partial_folder()
         store.install(staged.path(digest), digest)
+    for name in attempt_logs.log_names(staging.path):
+        (staging.path / name).replace(_with_folders(home.path / name))
     sync_folder(home.path)
     staging.key_path.replace(home.key_path)
     sync_folder(home.path)

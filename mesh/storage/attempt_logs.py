@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -21,6 +22,8 @@ TAIL_BYTES_MAX: Final = 256 * 1024
 #: The oldest logs are deleted beyond this total size, or this age.
 TOTAL_BYTES_MAX: Final = 512 * 1024 * 1024
 KEEP_DAYS: Final = 30
+#: A log's path relative to the home.
+LOG_NAME: Final = re.compile(rf"{FOLDER}/[a-z2-7]{{26}}/[0-9]{{1,18}}\.log")
 
 
 def log_path(home: Path, task: str, attempt: int) -> Path:
@@ -32,6 +35,12 @@ def attempts_of(home: Path, task: str) -> list[int]:
     """Return the numbers of a task's runs (attempts) whose output this node has, ascending."""
     stems = (path.stem for path in (home / FOLDER / task).glob("*.log"))
     return sorted(int(stem) for stem in stems if stem.isdecimal())
+
+
+def log_names(home: Path) -> list[str]:
+    """Return the paths of all logs, relative to *home*."""
+    names = (path.relative_to(home).as_posix() for path in (home / FOLDER).glob("*/*.log"))
+    return sorted(filter(LOG_NAME.fullmatch, names))
 
 
 def is_being_written(path: Path) -> bool:
