@@ -116,11 +116,15 @@ class BlobStore:
         self.remove(digest)
         return False
 
-    def export(self, digest: bytes, target: Path) -> None:
+    def export(self, digest: bytes, target: Path, *, is_executable: bool = False) -> None:
         """Copy a blob to *target*, which appears complete or not at all."""
         temporary = target.with_name(f".{os.urandom(8).hex()}.part")
         try:
             shutil.copyfile(self.path(digest), temporary)
+            if is_executable:
+                # Whoever the umask lets read it may run it.
+                mode = temporary.stat().st_mode & 0o777
+                temporary.chmod(mode | (mode & 0o444) >> 2)
             temporary.replace(target)
         finally:
             temporary.unlink(missing_ok=True)

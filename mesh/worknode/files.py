@@ -29,6 +29,7 @@ ROLE: Final = "_role"
 META: Final = "_meta"
 PINNED: Final = "_pinned"
 DELETED: Final = "_deleted"
+EXECUTABLE: Final = "_executable"
 #: The set of nodes that have confirmed a copy. It is in the comment namespace, so that a member
 #: can keep copies without the permission to edit.
 COPIES: Final = "_copies"
@@ -68,6 +69,7 @@ class FileRecord:
     holders: frozenset[NodeKey]
     author: NodeKey
     created_ms: int
+    is_executable: bool = False
 
 
 def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
@@ -97,6 +99,7 @@ def file_record(store: Store, node: WorknodeId) -> FileRecord | None:
         holders=_holders(store, cells.get((NS_COMMENT, COPIES, SET))),
         author=store.order(dot_entry(creation[0]))[0],
         created_ms=milliseconds(creation[1].hlc),
+        is_executable=reader.register(NS_PLAIN, EXECUTABLE) is True,
     )
 
 

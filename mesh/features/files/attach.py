@@ -57,6 +57,7 @@ class NewFile:
     media_type: str | None = None
     meta: Mapping[str, str] = field(factory=dict)
     is_pinned: bool = False
+    is_executable: bool = False
 
     def __attrs_post_init__(self) -> None:
         name = self.name
@@ -97,11 +98,14 @@ async def attach(context: Context, args: AttachArgs) -> list[FileView]:
             hint="name at least one file; with --name, exactly one",
         )
     details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
-    sizes = [await trio.to_thread.run_sync(_size_of, path) for path in paths]
-    new_files = [NewFile(owner, args["name"] or path.name, *details) for path in paths]
+    statuses = [await trio.to_thread.run_sync(_status_of, path) for path in paths]
+    new_files = [
+        NewFile(owner, args["name"] or path.name, *details, bool(status.st_mode & stat.S_IXUSR))
+        for path, status in zip(paths, statuses, strict=True)
+    ]
     records = []
-    for path, size, new in zip(paths, sizes, new_files, strict=True):
-        records.append(await attach_path(context, new, path, size))
+    for path, status, new in zip(paths, statuses, new_files, strict=True):
+        records.append(await attach_path(context, new, path, status.st_size))
     return [file_view(context, record) for record in records]
 
 
@@ -197,7 +201,7 @@ def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | No
     wanted = (digest, new.name, new.role, new.meta)
     for record in files_of(context.node.replica.store, new.owner):
         is_same = (record.digest, record.name, record.role, record.meta) == wanted
-        if is_same and is_live(context.node, record):
+        if is_same and record.is_executable == new.is_executable and is_live(context.node, record):
             return record
     return None
 
@@ -213,6 +217,8 @@ def _fields(new: NewFile, writer: BlobWriter) -> dict[str, Value]:
     }
     if new.role != ROLE_DEFAULT:
         fields[files.ROLE] = new.role
+    if new.is_executable:
+        fields[files.EXECUTABLE] = True
     if new.meta:
         pairs = sorted(new.meta.items(), key=lambda pair: pair[0].encode())
         fields[files.META] = (TAG_PAIRS, *pairs)
@@ -233,11 +239,11 @@ def _check_size(name: str, size: int) -> None:
         )
 
 
-def _size_of(path: Path) -> int:
+def _status_of(path: Path) -> os.stat_result:
     with _open(path) as file:
-        size = os.fstat(file.fileno()).st_size
-    _check_size(path.name, size)
-    return size
+        status = os.fstat(file.fileno())
+    _check_size(path.name, status.st_size)
+    return status
 
 
 def _open(path: Path) -> BinaryIO:

@@ -93,7 +93,7 @@ def _export(blobs: BlobStore, record: FileRecord, target: Path, *, force: bool) 
                 f"{target} exists and has different content",
                 hint="move it away, or replace it with --force",
             )
-        blobs.export(record.digest, target)
+        blobs.export(record.digest, target, is_executable=record.is_executable)
     except OSError as error:
         raise _not_writable(target, error) from error
     return target

@@ -187,3 +187,14 @@ def test_a_name_is_one_visible_path_component(name: str) -> None:
     assert safe[0] not in ".-"
     assert safe.isprintable()
     assert len(safe.encode()) <= NAME_BYTES_MAX
+
+
+async def test_only_a_program_is_saved_as_executable(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        source, saved = tmp_path / "tool", tmp_path / "saved"
+        source.write_text("#!/bin/sh\n")
+        for mode, expected in ((0o644, 0), (0o4755, 0o100)):
+            source.chmod(mode)
+            (file,) = await mesh.anna.do("attach", node="/", files=[str(source)])
+            await mesh.anna.do("file_get", file=file["id"], to=str(saved), force=True)
+            assert saved.stat().st_mode & 0o7100 == expected
