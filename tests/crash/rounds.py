@@ -34,6 +34,7 @@ from mesh.core.writes import Append, Create
 from mesh.node import crashpoints
 from mesh.node.clock import wall_ms
 from mesh.node.node import Node, open_node
+from mesh.observe.processes import usage
 from mesh.replica.replica import Replica
 from mesh.storage import Home, SqliteStore
 from mesh.transport.tcp import text_of
@@ -76,6 +77,16 @@ class Kill:
 
 #: Probabilities that an unsynced sector or name survives.
 CHANCES = (0.0, 0.5, 0.9, 1.0)
+
+
+async def _let_run(child: trio.Process, seconds: float) -> None:
+    """Wait *seconds*, and on a busy machine until the process has had a core for half of them."""
+    began = usage(child.pid)
+    await trio.sleep(seconds)
+    while began and child.poll() is None and (now := usage(child.pid)):
+        if (left_s := began.cpu_s + seconds / 2 - now.cpu_s) <= 0:
+            return
+        await trio.sleep(max(left_s, 0.05))
 
 
 class WithoutSnapshot:
@@ -156,7 +167,7 @@ class CrashHarness:
                     nursery.start_soon(listen)
                     if not kill.point:
                         await started.wait()
-                        await trio.sleep(kill.after_s)
+                        await _let_run(child, kill.after_s)
                         child.kill()
                     with_peer = trio.CancelScope()
                     nursery.start_soon(self._write_at_peer, with_peer)

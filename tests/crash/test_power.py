@@ -12,7 +12,7 @@ import random
 import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -26,6 +26,7 @@ from mesh.storage import Home, SqliteStore
 from tests.crash.homes import signer_of, ticket_of
 from tests.crash.power import Disk, Step, read_trace, traced
 from tests.crash.rounds import CHANCES, ROOT, Kill, crash_harness
+from tests.tiers import Campaign
 from tests.worst.homes import checkpoint, pair, up
 
 pytestmark = pytest.mark.full
@@ -215,15 +216,16 @@ async def test_disk_full_at_sampled_writes(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_disk_full_at_many_writes(tmp_path: Path) -> None:
-    await _run_with_full_disk(tmp_path, [(number, 1 + number % 40) for number in range(1, 240, 3)])
+async def test_disk_full_at_many_writes(tmp_path: Path, campaign: Campaign) -> None:
+    numbers = (random.Random(seed).randrange(1, 240) for seed in campaign(8))
+    await _run_with_full_disk(tmp_path, ((number, 1 + number % 40) for number in numbers))
 
 
-async def _run_with_full_disk(tmp_path: Path, windows: list[tuple[int, int]]) -> None:
+async def _run_with_full_disk(tmp_path: Path, windows: Iterable[tuple[int, int]]) -> None:
     async with crash_harness(tmp_path, storms="member") as harness:
         await harness.round(Kill(after_s=0.3), seed=0)
         for number, full in enumerate(windows, start=1):
             await harness.round(Kill(after_s=0.8, outages=3, full=full), seed=number)
         print(f"{harness.refused} refusals, {harness.acknowledged} acknowledged writes, none lost")
-        assert harness.refused > len(windows) / 2
+        assert harness.refused > (harness.rounds - 1) / 2
         assert harness.acknowledged > 10 * harness.rounds
