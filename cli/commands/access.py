@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -16,7 +15,7 @@ from cli.parsing.from_spec import handwritten
 from mesh.core.errors import LocalError, MeshError, NotFound, Unknown, UsageError
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
-from mesh.storage import attempt_logs, blobs
+from mesh.storage.erase import delete_remains
 
 #: Time allowed for the response, beyond the wait for another member.
 _SLACK_S: Final = 10.0
@@ -113,8 +112,8 @@ def leave(app: App, operation: Operation, args: dict[str, Any]) -> int:
                 "the node did not stop in time, so its private key and data were not deleted",
                 hint="run `mesh down`, then: mesh leave --force",
             )
-        for folder in (blobs.FOLDER, attempt_logs.FOLDER):
-            shutil.rmtree(app.home.path / folder, ignore_errors=True)
+        for path in delete_remains(app.home.path):
+            app.warning(f"cannot delete {path}; remove it yourself")
         delete_node_files(app.home)
 
     return run_confirmed(
