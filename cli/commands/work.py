@@ -121,10 +121,10 @@ def work(
     agents.check(app, words)
     forge, trust = take_forge_settings(more), more.pop("trust") or None
     options, under = _git_settings(more), under or linked_project()
+    wanted = {"under": under, "skills": skills, "trust": trust}
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
-        selection = {"under": under, "skills": skills, "checks": checks or None, "trust": trust}
-        show_dry_run(app, agents.driver(app, words, model), selection)
+        show_dry_run(app, agents.driver(app, words, model), {**wanted, "checks": checks or None})
         return 0
     connection = connect(app)
     sandbox.start(connection, agents.agent)
@@ -139,8 +139,7 @@ def work(
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
     workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
-    task_filter = {"under": under, "skills": skills, "trust": trust}
-    task_filter |= {**driver.task_filter, **workspace.task_filter}
+    task_filter = {**wanted, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:
         task_filter["repairs"] = True
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)

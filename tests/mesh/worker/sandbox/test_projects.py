@@ -14,7 +14,7 @@ import pytest
 from tests.cli.machine import ROOT
 from tests.mesh.worker.sandbox.site import MARKS
 
-pytestmark = MARKS
+pytestmark = [pytest.mark.slow, *MARKS[1:]]
 
 
 def steps(tool):
