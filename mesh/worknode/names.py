@@ -18,6 +18,7 @@ from capability.ops import NS_PLAIN
 from crdt.classes import define, field, frozen
 from mesh.core.limits import TREE_DEPTH_MAX
 from mesh.worknode.reading import FieldReader, Readable, read_fields
+from mesh.worknode.redaction import redacted
 from mesh.worknode.store import Store
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, TRASH_NAME, id_text
 
@@ -109,10 +110,14 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
 
 
 def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
-    """Return a tree item's title; empty if it has none. An untitled root has the mesh's name."""
+    """
+    Return a tree item's title; empty if it has none. An untitled root has the mesh's name.
+
+    Secrets are redacted here, since they cannot be recognized once it is shortened or escaped.
+    """
     title = (reader or read_fields(replica, node)).register(NS_PLAIN, "title")
     if isinstance(title, str) and title:
-        return title
+        return redacted(replica, title)
     return replica.name if node == replica.store.root else ""
 
 

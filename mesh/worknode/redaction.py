@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from capability.ops import NS_CONFIG
@@ -26,6 +27,9 @@ REDACTED: Final = "(redacted)"
 SECRET_CHARS_MIN: Final = 8
 #: Every string of every response is searched for each secret.
 REDACTIONS_MAX: Final = 100
+#: The shortest text that may have been cut off without an ellipsis. Derived titles are cut at 80
+#: characters or more.
+_CUT_CHARS_MIN: Final = 80
 POINTER: Final = struct.Struct(">32sII")
 #: Keys whose values programs depend on, and which cannot hold a pasted secret.
 _STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "status", "stage", "at"})
@@ -52,8 +56,17 @@ def redactions(replica: Readable) -> dict[bytes, str]:
 
 
 def secrets_of(replica: Readable) -> list[str]:
-    """Return the secrets to hide from output, longest first, since one may contain another."""
-    return sorted(redactions(replica).values(), key=len, reverse=True)
+    """
+    Return the texts to hide from output, longest first, since one may contain another.
+
+    They include each secret as it appears in a title or path that was derived from it and stored.
+    """
+    forms = []
+    for secret in redactions(replica).values():
+        line = " ".join(secret.split())
+        forms += [secret, line, line.replace("/", "-")]
+    unique = (form for form in dict.fromkeys(forms) if len(form) >= SECRET_CHARS_MIN)
+    return sorted(unique, key=len, reverse=True)
 
 
 def redacted(replica: Readable, value: _Document) -> _Document:
@@ -67,8 +80,10 @@ def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
     """Return *value* with each of *secrets* replaced by a placeholder in all nested strings."""
     match value:
         case str():
+            is_long = len(value) >= _CUT_CHARS_MIN
             for secret in secrets:
-                value = value.replace(secret, REDACTED)
+                if secret[:SECRET_CHARS_MIN] in value:
+                    value = _hide_cut(value.replace(secret, REDACTED), secret, is_long=is_long)
         case dict():
             return {
                 key: item if key in _STRUCTURAL else replace_secrets(item, secrets)
@@ -79,3 +94,18 @@ def replace_secrets(value: Any, secrets: Sequence[str]) -> Any:
         case tuple():
             return tuple(replace_secrets(item, secrets) for item in value)
     return value
+
+
+def _hide_cut(text: str, secret: str, *, is_long: bool) -> str:
+    """
+    Replace the start of *secret* where *text* was shortened: before an ellipsis, or at its end.
+
+    Elsewhere the start is left alone, since it may be ordinary words or a prefix that keys share.
+    """
+    head, at = secret[:SECRET_CHARS_MIN], -1
+    while (at := text.find(head, at + 1)) >= 0:
+        end = at + len(commonprefix([text[at : at + len(secret)], secret]))  # noqa: RUF071 - no path
+        if text.startswith("…", end) or (is_long and end == len(text)):
+            text = text[:at] + REDACTED + text[end:]
+            at += len(REDACTED) - 1
+    return text

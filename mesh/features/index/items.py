@@ -49,7 +49,7 @@ _SUMMED: Final = frozenset({"amount", "estimate"})
 _UNSPACED: Final = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff\uac00-\ud7af]")
 #: Characters of a name that `name_hash` covers; fewer than a path component keeps of a title.
 _HASHED_CHARACTERS: Final = 60
-#: The `name` of a Worknode that may have any name: it has no title, or a redacted one.
+#: The `name` of a Worknode that may have any name: it has no title.
 ANY_NAME: Final = 0
 
 
@@ -171,18 +171,15 @@ class ItemReader:
         record, creation = store.worknodes.get(node), store.creation(node)
         name, parent = kind_of(store, node), store.parent(node)
         kind = self._views.kinds.get(name)
-        status, original = status_of(reader, kind), title_of(self._replica, node, reader)
-        title, others = (
-            self._hide(original),
-            [self._hide(text) for text in searchable_texts(reader)],
-        )
+        status, title = status_of(reader, kind), title_of(self._replica, node, reader)
+        others = [self._hide(text) for text in searchable_texts(reader)]
         text, accented = storable(unaccented("\n".join((title, *others)))), searchable(title)
         item = Item(
             parent=parent,
             scope=parent_before_trash(store, node) if parent == TRASH else parent,
             place=sibling_key(store, node),
             kind=name,
-            name=name_hash(title) if title == original else ANY_NAME,
+            name=name_hash(title),
             status=replace_secrets(status, self._secrets),
             choice=None if status is None else as_choice(self._hide(str(status))),
             has_ended=isinstance(status, str) and status in ENDED,

@@ -6,6 +6,7 @@ import pytest
 from attrs import evolve
 
 from mesh.core.errors import Denied, NotFound, UsageError
+from mesh.worknode.redaction import replace_secrets
 from tests.mesh.features.members import Member, mesh_of
 
 pytestmark = pytest.mark.integration
@@ -69,3 +70,27 @@ async def test_refusals_change_nothing(tmp_path):
         with pytest.raises(Denied):
             await ben.do("redact", node=task, secret=SECRET)
         assert (await ben.do("show", node=task))["fields"]["description"] == SECRET
+
+
+@pytest.mark.parametrize("tail", ["/Cc3Dd4Ee5/Ff6", '_"Cc3"*Dd4', "  Cc3\\Dd4", "Cc3Dd4" * 40])
+async def test_titles_paths_and_exports_keep_no_part_of_the_secret(tmp_path, tail):
+    secret = f"kq7Zr2Bb{tail}"
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("Deploy", description=f"Use {secret}")
+        await anna.new("Below", under=await anna.new(f"Rotate {secret}"))
+        await anna.do("ask", node=task, text=f"Is the key {secret} still valid?")
+        await anna.do("remember", text=f"The key is {secret}")
+        await anna.do("redact", node=task, secret=secret)
+        outputs = await views(anna, task)
+        for name in ("csv", "md"):
+            outputs[name] = (await anna.do("export", format=name))["text"]
+        assert not [name for name, text in outputs.items() if "kq7Z" in text or "Cc3" in text]
+        assert (await anna.do("show", node="Rotate (redacted)/Below"))["title"] == "Below"
+
+
+def test_the_start_of_a_secret_is_hidden_only_where_a_text_was_cut():
+    secrets = ["the password is hunter2"]
+    kept = ["the password", "Change the password today. " * 4]
+    assert replace_secrets(kept, secrets) == kept
+    assert replace_secrets("1: the password is hun… 2", secrets) == "1: (redacted)… 2"
