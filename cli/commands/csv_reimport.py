@@ -41,7 +41,7 @@ _EXPORTED: Final = _REQUIRED | {*_EDITABLE, "created", "created_by", "updated_by
 _LISTS: Final = frozenset({"labels", "assignees"})
 _TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z")
 #: An apostrophe that keeps a spreadsheet from reading text as a formula.
-_GUARD: Final = re.compile(r"^'(?=[=+\-@])")
+_GUARD: Final = re.compile(r"^'(?=\s*[=+\-@\uff1d\uff0b\uff0d\uff20])")
 
 Row = dict[str, str]
 #: Rows with the lines on which they end.

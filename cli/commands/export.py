@@ -19,6 +19,9 @@ def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app.done(app.call(operation.name, args, timeout_s=EXPORT_S_MAX))
         return 0
     is_terminal = sys.stdout.isatty()
+    if not is_terminal and hasattr(sys.stdout, "reconfigure"):
+        # The locale's encoding would replace the characters that it lacks.
+        sys.stdout.reconfigure(encoding="utf-8", errors="replace")
 
     def write(part: dict[str, Any]) -> None:
         # A file gets the exact text; a terminal gets no control characters.

@@ -29,9 +29,9 @@ from mesh.worknode.view import WorknodeView
 #: Items per chunk; other tasks run between chunks.
 _CHUNK_ITEMS: Final = 50
 #: Leading characters that make a spreadsheet read a cell as a formula, including the full-width
-#: forms.
+#: forms. An import may trim spaces before them.
 #: Source: OWASP, "CSV Injection".
-_FORMULA: Final = re.compile(r"[=+\-@\t\r\uff1d\uff0b\uff0d\uff20]")
+_FORMULA: Final = re.compile(r"[\t\r]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
 #: Characters that are special within a line of CommonMark or HTML.
 _MARKUP: Final = re.compile(r"([\\`*_\[\]<>&~|$])")
 #: Line prefixes that would start a heading, a list or a rule.
