@@ -75,10 +75,10 @@ def delete_index(home: Path) -> None:
 
 @cache
 def has_tokenizer(name: str) -> bool:
-    """Return whether this SQLite has FTS5 with the tokenizer *name*."""
+    """Return whether this SQLite has FTS5 with the tokenizer *name*, which may include options."""
     with closing(sqlite3.connect(":memory:")) as database:
         try:
-            database.execute(f"CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = {name})")
+            database.execute(f"CREATE VIRTUAL TABLE probe USING fts5(text, tokenize = '{name}')")
         except sqlite3.OperationalError:
             return False
     return True

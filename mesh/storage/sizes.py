@@ -22,7 +22,7 @@ def sizes(path: Path) -> dict[str, int] | None:
         with closing(open_reader(path)) as reader:
             rows = reader.execute(
                 "SELECT tbl_name, sum(pgsize) FROM dbstat "
-                "JOIN sqlite_schema USING (name) GROUP BY tbl_name"
+                "JOIN sqlite_master USING (name) GROUP BY tbl_name"
             )
             return dict(rows.fetchall())
     except sqlite3.OperationalError:

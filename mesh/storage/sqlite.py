@@ -362,7 +362,10 @@ class SqliteStore:
             for _ in self.entries():
                 pass
             # A bundle stores the number of its last entry in the seq column.
-            count_query = "SELECT coalesce(sum(iif(length(header), 1, seq - n + 1)), 0) FROM log"
+            count_query = (
+                "SELECT coalesce(sum(CASE WHEN length(header) THEN 1 ELSE seq - n + 1 END), 0) "
+                "FROM log"
+            )
             is_behind = self.meta(META_BACKFILL) is not None
             if not is_behind and self.last_n() != self._number(count_query):
                 problems.append("numbers are missing in the log")

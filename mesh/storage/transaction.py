@@ -42,7 +42,8 @@ _IS_BEHIND: Final = "SELECT 1 FROM meta WHERE key = ?"
 _OLDEST: Final = "SELECT n, id, header, sig, body, seq FROM log WHERE n >= ? ORDER BY n LIMIT ?"
 #: The last row may be a bundle: a transferred log contains only bundles.
 LAST_N: Final = (
-    "SELECT coalesce((SELECT iif(length(header), n, seq) FROM log ORDER BY n DESC LIMIT 1), 0)"
+    "SELECT coalesce((SELECT CASE WHEN length(header) THEN n ELSE seq END "
+    "FROM log ORDER BY n DESC LIMIT 1), 0)"
 )
 LAST_CURSOR: Final = "SELECT coalesce((SELECT last FROM events ORDER BY first DESC LIMIT 1), 0)"
 

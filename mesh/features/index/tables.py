@@ -75,12 +75,17 @@ _WORDS: Final = """
         title, text, error, tokenize = 'porter unicode61 remove_diacritics 2'
     )
 """
+#: SQLite before 3.27 has only the mode that keeps the accents of letters with several.
+_UNACCENTED: Final = "remove_diacritics 2"
+_UNACCENTED_MOSTLY: Final = "remove_diacritics 1"
 _WRITE: Final = f"REPLACE INTO item VALUES ({', '.join('?' * 23)})"
 
 
 def schema() -> list[str]:
     """Return the SQL that creates the index, without full-text tables that this SQLite lacks."""
-    optional = (("trigram", _TRIGRAMS), ("porter", _WORDS))
+    is_old = not has_tokenizer(f"unicode61 {_UNACCENTED}")
+    words = _WORDS.replace(_UNACCENTED, _UNACCENTED_MOSTLY) if is_old else _WORDS
+    optional = (("trigram", _TRIGRAMS), ("porter", words))
     return [_TABLES, *(table for tokenizer, table in optional if has_tokenizer(tokenizer))]
 
 

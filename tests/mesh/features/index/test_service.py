@@ -15,7 +15,7 @@ from capability.ids import WorknodeId
 from mesh.core.errors import Unavailable
 from mesh.features.index import service, tables, text
 from mesh.features.index.items import Item, ItemReader
-from mesh.storage.index_file import NAME
+from mesh.storage.index_file import NAME, has_tokenizer
 from tests.mesh.features.members import Member, mesh_of, until
 
 SECRET = "zq7xkj9wv3secret"
@@ -181,7 +181,9 @@ async def test_search_works_without_trigrams(
         assert await titles(mesh.anna, "hop") == {"shopping"}
         await mesh.close("anna")
         for module in (tables, text):
-            monkeypatch.setattr(module, "has_tokenizer", lambda name: name != "trigram")
+            monkeypatch.setattr(
+                module, "has_tokenizer", lambda name: name != "trigram" and has_tokenizer(name)
+            )
         assert await titles(await mesh.open("anna"), "hop") == {"shopping"}
 
 
