@@ -34,6 +34,8 @@ from mesh.features.imports.claude_flow.values import STATUSES
 from mesh.features.imports.items import Item, pack
 from mesh.swarm.selection import PROPAGATION_S
 from mesh.worknode.compose import shared_key
+from mesh.worknode.gates import VALIDATE
+from mesh.worknode.goals import BREAKDOWN
 from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_bytes, id_text
@@ -49,7 +51,7 @@ _PRIORITIES: Final = ("critical", "high", "medium", "low", "low")
 
 #: A task's state in the mesh: reserved for Claude Flow by its status or by the bridge's claim; or
 #: else ready, waiting, claimed by an agent, parked (in review, landing or needs_answer), or ended.
-#: A task is `pinned` if it is ready, but only a worker of the mesh can land it.
+#: A task is `pinned` if it is ready, but only a worker of the mesh can land it or break it down.
 MeshState = Literal[
     "reserved_by_status",
     "reserved_by_claim",
@@ -87,7 +89,7 @@ def mesh_state(view: Worknode) -> MeshState:
         return "reserved_by_status"
     if stage != Stage.READY:
         return "waiting"
-    return "pinned" if view.get("target") else "free"
+    return "pinned" if view.get("target") or view.fields.get(BREAKDOWN) is True else "free"
 
 
 def _is_delivered_by_bridge(view: Worknode) -> bool:
@@ -402,6 +404,9 @@ class Bridge:
         synced subtree, or if there is no writable task file.
         """
         is_own = view.kind == "task" and "source_id" not in view.fields
+        # Only a validator can give a check its verdict.
+        if VALIDATE in view.fields.get("skills", ()):
+            return None
         if not is_own or mesh_state(view) == "ended" or not await self._is_below(view):
             return None
         store = await to_thread.run_sync(self.source.default_store)

@@ -17,10 +17,11 @@ from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
 from mesh.features.policy.budgets import warning_of
-from mesh.features.policy.gates import missing_verdicts
+from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending
 from mesh.features.reporting.paused_workers import paused_workers
+from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import over_budget
 from mesh.operations.context import Context
 from mesh.worknode.delivery import ATTESTED
@@ -37,6 +38,8 @@ KINDS: Final = {
     "review": ("waiting for a review", "see mesh review {task}, then add --approve or --reject"),
     "held": ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
+    "agent_review": ("waiting for a reviewer", "in a clone, run: mesh work --checks --agent NAME"),
+    "goal": ("waiting for a breakdown", "in a clone, run: mesh work --agent NAME"),
     "failed": ("failed", "see mesh show {task}; to try again: mesh redrive {task}"),
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
@@ -95,7 +98,7 @@ class Waits:
         if stage is Stage.READY:
             over = over_budget(self._context, task) if self.budgets else None
             spent = self.budgets.get(over.on[0]) if over else None
-            return spent or next(iter(self.workers), None)
+            return spent or next(iter(self.workers), None) or self._unplanned(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -130,12 +133,24 @@ class Waits:
             hint = f"wait for earlier runs to leave its period, or {hint}"
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
 
+    def _unplanned(self, task: WorknodeId) -> Found | None:
+        row = self._context.node.tasks.row(task)
+        if row is None or not row.is_goal or is_settling(self._context, task):
+            return None
+        return self._own("goal", task, "no agent has begun to break it down", needs_person=False)
+
     def _obstructed(self, task: WorknodeId, stage: Stage | None, obstacle: Obstacle) -> Found:
         why = f"it {describe_obstacle(self._replica, obstacle)}"
         if stage is Stage.FAILED:
             failure = last_failure(self._replica, task)
             is_expired = obstacle.reason is WaitReason.EXPIRED
             return self._own("failed", task, why if is_expired or not failure else failure)
+        if stage is Stage.PAUSED and (goal := proposing_goal(self._context, task)):
+            short = short_id(self._replica, goal)
+            why = f"the breakdown of {short} is not approved yet"
+            return Found(
+                new_wait("breakdown", why, f"mesh review {short}", needs_person=False), short
+            )
         if stage is Stage.PAUSED:
             return self._own("paused", task, why, needs_person=False)
         if obstacle.reason is WaitReason.CYCLE:
@@ -181,7 +196,8 @@ class Waits:
             is_idle = not any(map(node.tasks.current_claim, checks))
             is_stalled = is_idle and node.now().wall_ms - since_ms > LASTING_MS
             why = f"{'no' if is_idle else 'a'} validator is running its gates"
-            return self._own("validation", task, why, needs_person=is_stalled, since=iso(since_ms))
+            code = "agent_review" if review_gates(context, task) else "validation"
+            return self._own(code, task, why, needs_person=is_stalled, since=iso(since_ms))
         if delivery.hold is not None and delivery.hold.missing:
             return self._own("held", task, delivery.hold.reason, since=iso(since_ms))
         why = f"delivered by {delivery.document.get('by')}, and not yet approved"

@@ -244,11 +244,16 @@ def _decision_writes(
                 yield Move(task, TRASH)
 
 
+def proposing_goal(context: Context, task: WorknodeId) -> WorknodeId | None:
+    """Return the goal whose breakdown includes *task* and awaits a decision, if any."""
+    goal = context.node.replica.store.parent(task)
+    return goal if goal is not None and task in proposed(context, goal) else None
+
+
 def require_approved(context: Context, task: WorknodeId) -> None:
     """Raise Precondition if *task* belongs to a breakdown that awaits a decision."""
     replica = context.node.replica
-    goal = replica.store.parent(task)
-    if goal is not None and task in proposed(context, goal):
+    if (goal := proposing_goal(context, task)) is not None:
         short = short_id(replica, goal)
         raise Precondition(
             f"task {short_id(replica, task)} is paused until the breakdown of {short} is approved",

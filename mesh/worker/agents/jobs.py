@@ -80,5 +80,5 @@ def given_up(verdict: Verdict) -> Report:
 
 
 def no_verdict(answer: str) -> Report:
-    reason = f"the agent gave no verdict: {answer}"
+    reason = f"the agent gave no verdict: {' '.join(answer.split())}"
     return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])

@@ -95,6 +95,7 @@ async def test_an_executive_approves_and_the_subtasks_complete_the_goal(tmp_path
         )
         parser, total = await propose(ben, goal)
         assert await stages(ben, goal, parser, total) == ["review", "paused", "waiting"]
+        assert (await ben.do("show", node=parser))["wait"]["code"] == "breakdown"
         with pytest.raises(Precondition, match="breakdown"):
             await ben.do("resume", node=parser)
         await mesh.agree(anna, ben, cleo)
@@ -136,6 +137,7 @@ async def test_only_agent_workers_take_a_goal_and_none_completes_it_itself(tmp_p
         anna = mesh.anna
         goal = await anna.new("Prices", breakdown=True)
         assert await anna.do("ready", PLANNER, claim=True) is None
+        assert (await anna.do("show", node=goal))["wait"]["code"] == "goal"
         assert (await anna.do("ready", PLANNER, claim=True, runs_agent=True))["id"] == goal
         with pytest.raises(Precondition, match="is a goal"):
             await anna.do("done", PLANNER, node=goal)

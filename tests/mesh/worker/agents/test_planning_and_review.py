@@ -79,6 +79,7 @@ async def test_only_another_agent_reviews_and_it_is_no_person(tmp_path: Path):
         anna = mesh.anna
         task, check = await deliver(anna, human=True)
         assert await anna.do("ready", REVIEWER, checks=True) == []
+        assert (await anna.do("show", node=task))["wait"]["code"] == "agent_review"
         assert await anna.do("ready", AUTHOR, checks=True, runs_agent=True) == []
         await anna.do("ready", REVIEWER, checks=True, runs_agent=True, claim=True)
         with pytest.raises(Precondition, match="style"):
