@@ -23,7 +23,7 @@ from cli.output.diagnostics import Finding
 from cli.output.render import one_line
 from cli.parsing.options import command
 from cli.parsing.parameter_types import read_text
-from mesh.core.errors import MeshError, UsageError
+from mesh.core.errors import MeshError, NotFound, UsageError
 from mesh.operations.version import VERSION
 from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
@@ -35,6 +35,8 @@ _REPAIR: Final = (
 )
 #: SQLite's error codes for a corrupt file.
 _DAMAGED: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB})
+#: The time allowed for checking the search index. A guess.
+_INDEX_S_MAX: Final = 600.0
 _STDIN: Final = "-"
 #: The limit for reading a ticket from a file or standard input.
 _TICKET_CHARACTERS_MAX: Final = 64 * 1024
@@ -286,8 +288,22 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
             f"and triggers end with it; to renew it: mesh grant {holder} PATH --role ROLE"
         )
     yield from findings.check_node(status)
+    yield from _index(app)
     if is_running:
         yield from findings.check_network(status)
+
+
+def _index(app: App) -> Iterator[Finding]:
+    """Check the search index. It is derived data, so the node rebuilds a damaged one at once."""
+    try:
+        damage = app.call("index_check", timeout_s=_INDEX_S_MAX)["damage"]
+    except NotFound:
+        return  # The node runs an earlier version.
+    except MeshError as error:
+        yield Finding("index", False, error.message, "mesh down, delete index.db*, then mesh up")
+        return
+    found = f"it was damaged ({damage}), and is being rebuilt" if damage else "no damage"
+    yield Finding("index", True, f"search index: {found}")
 
 
 def _backups(home: Home) -> Iterator[Finding]:

@@ -516,6 +516,10 @@ class InboxArgs(TypedDict):
     sent: bool
 
 
+class IndexCheckArgs(TypedDict):
+    pass
+
+
 class InviteArgs(TypedDict):
     role: str
     under: str | None

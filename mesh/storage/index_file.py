@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import tempfile
 from collections.abc import Sequence
 from contextlib import closing
 from functools import cache
@@ -19,6 +20,7 @@ from zlib import crc32
 from mesh.core.errors import StorageError
 
 NAME: Final = "index.db"
+_DAMAGE: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
 _PRAGMAS: Final = """
     PRAGMA journal_mode = WAL;
     PRAGMA synchronous = NORMAL;
@@ -65,6 +67,48 @@ def open_index(home: Path | None, schema: Sequence[str]) -> sqlite3.Connection:
     database.close()
     delete_index(home)
     return open_index(home, schema)
+
+
+def find_damage(home: Path) -> str:
+    """
+    Describe the first damage in the index file; empty if there is none, or no file. Blocks.
+
+    Damaged full-text blocks raise no error in a query; they only lose matches. FTS5 checks them
+    with a write statement, so the check runs on a copy.
+
+    Raises:
+        OSError, sqlite3.Error: The check itself failed, for example on a full disk.
+    """
+    if not (home / NAME).exists():
+        return ""
+    handle, name = tempfile.mkstemp(prefix=f"{NAME}.check", dir=home)
+    os.close(handle)
+    try:
+        with (
+            closing(sqlite3.connect(f"{(home / NAME).as_uri()}?mode=ro", uri=True)) as source,
+            closing(sqlite3.connect(name, isolation_level=None)) as copy,
+        ):
+            copy.execute("PRAGMA synchronous = OFF")
+            source.backup(copy)
+            query = "SELECT name FROM sqlite_master WHERE sql LIKE '%USING fts5%'"
+            for (table,) in copy.execute(query).fetchall():
+                copy.execute(f"INSERT INTO {table} ({table}) VALUES ('integrity-check')")  # noqa: S608
+            (found,) = copy.execute("PRAGMA integrity_check(1)").fetchone()
+    except UnicodeDecodeError:
+        return "malformed database schema"
+    except sqlite3.DatabaseError as error:
+        if not is_damage(error):
+            raise
+        return str(error)
+    finally:
+        Path(name).unlink()
+    return "" if found == "ok" else str(found)
+
+
+def is_damage(error: Exception) -> bool:
+    """Whether *error* means that the file is corrupt, and not that the disk is failing."""
+    code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
+    return not isinstance(error, OSError) and code in _DAMAGE
 
 
 def delete_index(home: Path) -> None:

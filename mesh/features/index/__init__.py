@@ -7,5 +7,5 @@ and can be deleted whenever the node is stopped.
 
 `items` extracts the row of an item, and `tables` stores it. `service` queues the items that change,
 and indexes them in the background or before a query. `checkpoint` determines what has changed while
-the index was closed. `subtrees` and `text` contain the queries.
+the index was closed. `subtrees` and `text` contain the queries, and `check` looks for damage.
 """

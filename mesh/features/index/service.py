@@ -32,7 +32,7 @@ from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.timeslice import TimeSlices
-from mesh.storage.index_file import NAME, IndexReset, delete_index, open_index
+from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
 from mesh.worknode.store import PROGRESS, Store
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
@@ -48,7 +48,6 @@ _COMMIT_EVERY: Final = 512
 _QUEUED_AT_ONCE: Final = 1_024
 #: How often a query starts again because of writes that arrived while it waited.
 _ROUNDS_MAX: Final = 3
-_DAMAGE: Final = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_ERROR})
 _FIRST_SEQ: Final = -(2**62)
 
 
@@ -415,9 +414,8 @@ class Index:
 
         A corrupt file is rebuilt on disk. After any other error, the index is rebuilt in memory.
         """
-        code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT) & 0xFF
         self._discard()
-        if isinstance(error, OSError) or code not in _DAMAGE:
+        if not is_damage(error):
             self._home = None
         fields = (("error", str(error)), ("in_memory", self._home is None))
         self.node.log(Log("warning", "index.discarded", fields))
@@ -447,6 +445,10 @@ class Index:
         if self.exists:
             with suppress(IndexReset), self._guarded():
                 self._attach()
+
+    def rebuild(self, damage: str) -> None:
+        """Discard a file that was found damaged. The next refresh builds a new one."""
+        self._failed(sqlite3.DatabaseError(damage))
 
     def close(self) -> None:
         """Commit and close the search index. Called when the node shuts down."""

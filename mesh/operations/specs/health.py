@@ -36,5 +36,12 @@ FAMILY: Final = Family(
             answer="a list of `check, ok, critical, took_ms, problems`",
             may="read",
         ),
+        Operation(
+            "index_check",
+            "mesh.features.index.check:index_check",
+            is_command=False,
+            help="Check the search index, and rebuild it if it is damaged.",
+            answer="`damage`, or null",
+        ),
     ),
 )

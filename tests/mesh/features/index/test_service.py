@@ -201,3 +201,24 @@ async def test_queries_and_writes_run_concurrently(
     async with mesh_of(tmp_path) as mesh, trio.open_nursery() as nursery:
         for name in ("red", "green", "blue"):
             nursery.start_soon(write_and_read, mesh.anna, name)
+
+
+@pytest.mark.parametrize("table", ["words", "trigrams"])
+async def test_the_check_finds_damage_that_only_loses_matches(tmp_path: Path, table: str) -> None:
+    if table == "trigrams" and not has_tokenizer("trigram"):
+        pytest.skip("this SQLite has no trigram index")
+    async with mesh_of(tmp_path) as mesh:
+        await mesh.anna.do("remember", text="zebra")
+        assert await titles(mesh.anna, "zebra") == {"zebra"}
+        assert await mesh.anna.do("index_check") == {"damage": None}
+        await mesh.close("anna")
+        with closing(sqlite3.connect(tmp_path / "anna" / NAME)) as database, database:
+            database.execute(
+                f"UPDATE {table}_data SET block = zeroblob(length(block)) WHERE id > 10"
+            )
+        anna = await mesh.open("anna")
+        assert (await anna.do("index_check"))["damage"]
+        assert await titles(anna, "zebra") == {"zebra"}
+        assert len(await anna.do("recall", text="zebra")) == 1
+        assert await anna.do("index_check") == {"damage": None}
+        assert not list((tmp_path / "anna").glob("*check*"))
