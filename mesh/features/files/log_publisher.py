@@ -54,13 +54,14 @@ class LogPublisher:
         if not any(key != node.node_key and is_present(node, key) for key in members):
             self._sweep_due_s = 0.0
             return
-        tasks = await trio.to_thread.run_sync(_tasks_with_logs, node.home.path)
+        among = None
         if is_sweep:
             self._sweep_due_s = trio.current_time() + SWEEP_S
-        elif tasks:
+        else:
             records = (await FileStorage.of(node).index(is_background=True)).records
             owners = {records[file_id].owner for file_id in changed & records.keys()}
-            tasks &= changed | owners | self._running
+            among = (changed - records.keys()) | owners | self._running
+        tasks = await trio.to_thread.run_sync(_tasks_with_logs, node.home.path, among)
         self._running = set()
         for task in sorted(tasks):
             try:
@@ -94,9 +95,12 @@ async def publish_logs(node: Node) -> None:
     await poll(node, "logs", LogPublisher(node).step, POLL_S)
 
 
-def _tasks_with_logs(home: Path) -> set[WorknodeId]:
-    folders = (home / attempt_logs.FOLDER).glob("*")
-    return {task for folder in folders if (task := id_bytes(folder.name)) is not None}
+def _tasks_with_logs(home: Path, among: set[WorknodeId] | None) -> set[WorknodeId]:
+    """Return the tasks that have logs here: those *among* the given ones, or else all."""
+    logs = home / attempt_logs.FOLDER
+    if among is not None:
+        return {task for task in among if (logs / id_text(task)).exists()}
+    return {task for folder in logs.glob("*") if (task := id_bytes(folder.name)) is not None}
 
 
 def _size_of(path: Path) -> int:

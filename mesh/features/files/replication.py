@@ -209,7 +209,7 @@ class Replicator:
     async def _sweep_disk(self) -> None:
         """Delete blobs that have long had no file record, and re-hash those due for a check."""
         storage, now_ms = self.storage, self.node.now().wall_ms
-        stored = await storage.run(storage.blobs.scan)
+        stored = await storage.scan()
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
         budget = VERIFY_BYTES_MAX
         for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):

@@ -13,12 +13,14 @@ from mesh.core.errors import Precondition
 from mesh.features.files.retention import is_kept_elsewhere, is_live, may_discard
 from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
-from mesh.storage.blobs import BlobStore
+from mesh.storage.blobs import BlobInfo, BlobStore
 from mesh.storage.schema import storage_error
 from mesh.worknode.files import FileIndex
 
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
+#: An eviction frees one part in this many of the quota more, so that the next file needs no scan.
+_SPARE_SHARE: Final = 100
 #: Items that are indexed between two checks of the time slice.
 _INDEX_BATCH: Final = 64
 
@@ -51,6 +53,10 @@ class FileStorage:
     lock: trio.Lock = field(factory=trio.Lock)
     _index: FileIndex | None = None
     _reserved: int = 0
+    #: The sum of all ended reservations, and what the last scan found beyond that sum. Together
+    #: they are an upper bound on the stored bytes, since removals are not subtracted.
+    _added: int = 0
+    _offset: int | None = None
 
     @classmethod
     def of(cls, node: Node) -> FileStorage:
@@ -79,6 +85,13 @@ class FileStorage:
         except OSError as error:
             raise storage_error(self.blobs.folder, "access a stored file", error) from error
 
+    async def scan(self) -> dict[bytes, BlobInfo]:
+        """Return all stored blobs, and correct the running total of their sizes."""
+        added = self._added
+        stored = await self.run(self.blobs.scan)
+        self._offset = sum(info.size for info in stored.values()) - added
+        return stored
+
     @asynccontextmanager
     async def reserve(self, size: int) -> AsyncIterator[None]:
         """
@@ -91,15 +104,21 @@ class FileStorage:
         self._reserved += size
         try:
             await self._make_room(self._reserved)
-            yield
+            try:
+                yield
+            finally:
+                self._added += size
         finally:
             self._reserved -= size
 
     async def _make_room(self, size: int) -> None:
         quota, free = self.quota(), await self.run(self.blobs.free_bytes)
-        if quota is None and size + DISK_RESERVE_BYTES <= free:
+        is_within_quota = quota is None or (
+            self._offset is not None and self._offset + self._added + size <= quota
+        )
+        if is_within_quota and size + DISK_RESERVE_BYTES <= free:
             return
-        stored = await self.run(self.blobs.scan)
+        stored = await self.scan()
         used = sum(info.size for info in stored.values())
         over_quota = 0 if quota is None else used + size - quota
         excess = max(over_quota, size + DISK_RESERVE_BYTES - free)
@@ -110,10 +129,12 @@ class FileStorage:
             cached = [digest for digest in stored if self._is_cached(index, digest)]
             if sum(stored[digest].size for digest in cached) < excess:
                 raise _no_room(size, used, quota if excess == over_quota else None, free)
+            excess += (quota or 0) // _SPARE_SHARE
             for digest in sorted(cached, key=lambda digest: stored[digest].verified_ms):
                 if excess > 0:
                     await self.run(self.blobs.remove, digest)
                     excess -= stored[digest].size
+        await self.scan()
 
     def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
         """Whether a blob is only cached here, and can be evicted: other nodes keep its replicas."""

@@ -1,14 +1,17 @@
 """Housekeeping removes only what nobody needs, at a cost that does not grow with the store."""
 
 import os
+from pathlib import Path
 
 import pytest
 
 from mesh.core.errors import Precondition
 from mesh.features.files import replication
+from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
+from tests.mesh.features.files.test_logs import start_attempt
 from tests.mesh.features.files.test_replication import WAIT_S, replicating
 from tests.mesh.features.members import mesh_of
 
@@ -79,3 +82,40 @@ async def test_copies_on_ephemeral_members_do_not_count(tmp_path):
             await attach(anna, "/", b"evicts")
         async with replicating(anna):
             assert "anna" in await wait_for_copies(anna, file, 4)
+
+
+def listed_folders(monkeypatch):
+    """Return the list of the folders that any thread lists from now on."""
+    listed, scandir = [], os.scandir
+
+    def recording(path):
+        listed.append(Path(str(path)).name)
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", recording)
+    return listed
+
+
+async def test_attaching_lists_the_stored_files_only_near_the_quota(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        FileStorage.of(mesh.anna.node).quota = lambda: 100
+        listed = listed_folders(monkeypatch)
+        for number in range(10):
+            await attach(mesh.anna, "/", b"%10d" % number)
+        assert listed.count("blobs") == 1
+        with pytest.raises(Precondition, match="100 B of its 100 B"):
+            await attach(mesh.anna, "/", b"x")
+
+
+async def test_a_new_log_is_attached_without_listing_the_others(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        anna, _ = mesh.anna, await mesh.join("ben")
+        publisher = LogPublisher(anna.node)
+        await publisher.step()
+        listed, task = listed_folders(monkeypatch), await anna.new("task")
+        with await start_attempt(anna, task) as log:
+            log.write("output")
+        await publisher.step()
+        assert len(await anna.do("file_list", node=task)) == 1
+        assert task in listed
+        assert "attempts" not in listed
