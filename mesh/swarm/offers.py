@@ -55,6 +55,8 @@ class Offers:
     wanted: Callable[[WorknodeId], bool] = _is_any
     #: The distance to other regions.
     far: Mapping[str, float] = field(factory=dict)
+    #: A subtree outside which *wanted* is always false; it only saves time.
+    under: WorknodeId | None = None
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* is labelled to run in a region (location) other than this node's."""
@@ -104,7 +106,7 @@ class Offers:
             and self.wanted(task)
             and in_regions(task)
         )
-        ready = filter(self.wanted, backlog.ready(self.now.wall_ms, regions))
+        ready = filter(self.wanted, backlog.ready(self.now.wall_ms, regions, under=self.under))
         first = next(abandoned, None)
         for task in ready:
             while first is not None and backlog.priority(first) < backlog.priority(task):

@@ -15,8 +15,9 @@ from __future__ import annotations
 import sys
 from bisect import bisect_left, insort
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from heapq import heappop, heappush, merge
+from itertools import islice
 from typing import Final, Protocol
 
 from attrs import evolve
@@ -48,6 +49,10 @@ from mesh.worknode.urgency import rises_at
 _INHERITED_MAX: Final = 64
 #: Scheduled priority rises per row, beyond which those of evicted tasks are removed.
 _RISES_PER_ROW_MAX: Final = 16
+#: After this many tasks of other subtrees in a row, a subtree's own tasks are sorted instead, if
+#: there are few enough. Both are guesses.
+_MISSES_MAX: Final = 64
+_SORTED_MAX: Final = 1_024
 #: Recent claims that are kept in order of arrival. They reveal that other nodes are selecting
 #: tasks; 64 exceeds one second of claims.
 RECENT_CLAIMS_MAX: Final = 64
@@ -193,13 +198,18 @@ class Backlog:
     # -- queries --------------------------------------------------------------------------------
 
     def ready(
-        self, now_ms: int, regions: Collection[str] | None = None, *, from_last: bool = False
+        self,
+        now_ms: int,
+        regions: Collection[str] | None = None,
+        *,
+        from_last: bool = False,
+        under: WorknodeId | None = None,
     ) -> Iterator[WorknodeId]:
         """
         Yield the tasks that can be started now, the most urgent first.
 
-        *regions* restricts them to tasks with one of these location labels. Exhaust or drop the
-        iterator before the next query.
+        *regions* restricts them to tasks with one of these location labels, and *under* to a
+        subtree. Exhaust or drop the iterator before the next query.
         """
         self._advance(now_ms)
         full = self.full()
@@ -208,7 +218,11 @@ class Backlog:
         lasts = [reversed(order) if from_last else order for order in orders]
         # Thousands of tasks may share a parent, so decide what they inherit once.
         blocked: dict[WorknodeId | None, bool] = {}
-        for _, node in lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last):
+        ranked = lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last)
+        if under is not None:
+            assert not from_last, "a subtree is read only from its most urgent task"
+            ranked = self._ranked_below(ranked, under, named)
+        for _, node in ranked:
             row = self._rows[node]
             if node in self.promised or row.retry_ms > now_ms:
                 continue
@@ -221,6 +235,31 @@ class Backlog:
                 is_blocked = self.obstacle(node, now_ms) is not None
             if not is_blocked:
                 yield node
+
+    def _ranked_below(
+        self, ranked: Iterable[tuple[int, WorknodeId]], under: WorknodeId, regions: Collection[str]
+    ) -> Iterator[tuple[int, WorknodeId]]:
+        """Yield the free tasks of *ranked* that are below *under*, skipping long runs of others."""
+        misses = 0
+        for rank in ranked:
+            misses = 0 if under in ancestors_of(self.store, rank[1]) else misses + 1
+            if not misses:
+                yield rank
+            elif misses == _MISSES_MAX and (own := self._free_below(under)) is not None:
+                places = ((self._placed[task], task) for task in own)
+                ranks = ((urgency, task) for (name, urgency), task in places if name in regions)
+                yield from sorted(later for later in ranks if later > rank)
+                return
+
+    def _free_below(self, under: WorknodeId) -> list[WorknodeId] | None:
+        """Return a subtree's free tasks; None if too many to sort. Cost: O(parents of tasks)."""
+        found: list[WorknodeId] = []
+        for parent, tasks in self._tasks_below.items():
+            if parent == under or under in ancestors_of(self.store, parent):
+                found += islice(filter(self._placed.__contains__, tasks), _SORTED_MAX + 1)
+                if len(found) > _SORTED_MAX:
+                    return None
+        return found
 
     def _blocks_children(self, child: WorknodeId, full: frozenset[WorknodeId], now_ms: int) -> bool:
         """

@@ -115,7 +115,7 @@ class Eligibility:
 
     context: Context
     task_filter: TaskFilter = ALL_TASKS
-    _under: WorknodeId | None = field(init=False)
+    under: WorknodeId | None = field(init=False)
     _skills: frozenset[str] | None = field(init=False)
     _trust: Trust | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
@@ -124,7 +124,7 @@ class Eligibility:
 
     def __attrs_post_init__(self) -> None:
         under, skills = self.task_filter.under, self.task_filter.skills
-        self._under = resolve(self.context.node.replica, under) if under else None
+        self.under = resolve(self.context.node.replica, under) if under else None
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
         names = self.task_filter.trust
         self._trust = Trust.of(self.context, names) if names else None
@@ -161,7 +161,7 @@ class Eligibility:
             extra = {VALIDATE} if self.task_filter.checks else set()
             if not row.skills <= skills | extra:
                 return False
-        is_below = self._under is None or self._under in ancestors_of(node.replica.store, task_id)
+        is_below = self.under is None or self.under in ancestors_of(node.replica.store, task_id)
         return is_below and self.context.can_see(task_id)
 
     def _for_caller(self, task_id: WorknodeId) -> Obstacle | None:

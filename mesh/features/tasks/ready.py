@@ -52,8 +52,9 @@ class BacklogCounts(TypedDict):
 
 def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
-    node, accepts = context.node, Eligibility(context, task_filter).accepts
-    return Offers(node.beats, node.tasks, node.now(), SystemRandom(), accepts, node.distances())
+    node, eligibility = context.node, Eligibility(context, task_filter)
+    wanted = eligibility.accepts, node.distances(), eligibility.under
+    return Offers(node.beats, node.tasks, node.now(), SystemRandom(), *wanted)
 
 
 def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[WorknodeId]:

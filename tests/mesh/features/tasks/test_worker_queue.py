@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -13,11 +14,14 @@ from attrs import evolve
 from mesh.core.errors import Unavailable
 from mesh.features.tasks import claims, worker_queue
 from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.tasks.eligibility import TaskFilter
+from mesh.features.tasks.ready import offered
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes, id_text
 from tests.mesh.features.members import Member, mesh_of, until
+from tests.work import counted as counted_calls
 
 
 async def title_claimed(member: Member, session: str, **arguments: Any) -> str | None:
@@ -150,3 +154,30 @@ async def test_duplicate_that_finishes_after_a_partition_is_kept_as_an_alternate
             "first",
             "second",
         ]
+
+
+async def fill(member: Member, under: str, count: int) -> None:
+    for _ in range(count // 100):
+        await member.do("batch", plan=json.dumps([{"title": "other"}] * 100), under=under)
+
+
+async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna, calls = mesh.anna, []
+        mine, other = [await anna.new(title, kind="project") for title in ("mine", "other")]
+        for count in (100, 400):
+            await fill(anna, other, count)
+            assert await title_claimed(anna, "idle", under=mine) is None
+            with counted_calls() as work:
+                assert not list(offered(anna.context, TaskFilter(under=mine)))
+            calls.append(work.calls)
+        assert calls[1] <= calls[0]
+
+        await anna.new("urgent", under=mine, priority="0")
+        last = await anna.new("last", under=mine, priority="4")
+        await anna.new("nested", under=await anna.new("folder", kind="project", under=mine))
+        await anna.new("waits", under=mine, after=[last])
+        everything = [task["title"] for task in await anna.do("ready", limit=1000)]
+        titles = [task["title"] for task in await anna.do("ready", under=mine)]
+        assert titles == [title for title in everything if title != "other"]
+        assert sorted(titles) == ["last", "nested", "urgent"]
