@@ -11,6 +11,7 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
@@ -122,10 +123,13 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms
         return {**checking, "since": iso(milliseconds(claim.hlc))}
     if target["pull_request"] and (on_forge := _on_forge(context, task_id, wait("", ""))):
         return on_forge
+    delivery = current_delivery(node.replica, task_id)
+    if delivery is not None and (after := delivered_change(context, task_id, delivery)["after"]):
+        return wait("queued", f"it lands after {', '.join(other[:8] for other in after[:5])}")
     is_mesh = target["via"] == "mesh"
     has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
     is_recent = node.now().wall_ms - delivered_ms < NO_LANDER_MS
-    if has_role and (is_recent or _is_being_served(context, branch)):
+    if has_role and (_is_being_served(context, branch) or is_recent):
         return wait("queued", f"it is in the queue of {branch}")
     command = f"mesh land {branch}{' --via mesh' if is_mesh else ''}"
     command += " --pull-request --watch" if target["pull_request"] else ""
@@ -147,17 +151,24 @@ def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
     return None
 
 
+@define
+class _Sightings:
+    """When this node last looked for landers' claims, and last saw one for each branch."""
+
+    looked_ms: int = 0
+    seen_ms: dict[str, int] = field(factory=dict)
+
+
 def _is_being_served(context: Context, branch: str) -> bool:
-    """Return whether a lander has a delivery for *branch* right now."""
-    node = context.node
+    """Return whether a lander has lately had a claim for *branch*. It has none between turns."""
+    node, sightings = context.node, context.services.get(_Sightings)
     now_ms = node.now().wall_ms
-    return any(
-        (target := target_of(node.replica, task)) is not None
-        and target["branch"] == branch
-        and lander_claim(context, task) is not None
-        for task in node.tasks.claimed()
-        if node.tasks.stage(task, now_ms) is Stage.LANDING
-    )
+    if abs(now_ms - sightings.looked_ms) >= min(1_000, NO_LANDER_MS):
+        sightings.looked_ms = now_ms
+        for task in node.tasks.parked(Stage.LANDING):
+            if lander_claim(context, task) and (target := target_of(node.replica, task)):
+                sightings.seen_ms[target["branch"]] = now_ms
+    return now_ms - sightings.seen_ms.get(branch, 0) <= NO_LANDER_MS
 
 
 def clear_writes(context: Context, task_id: WorknodeId) -> list[Write]:

@@ -313,6 +313,20 @@ def test_a_delivery_that_nobody_lands_says_so(worker, monkeypatch):
     assert wait_of(member, task)["code"] == "checking"
 
 
+def test_a_lander_between_two_turns_is_not_missing(worker, nodes, monkeypatch):
+    member = worker(branch="main")
+    first, second = member.client.new("First"), member.client.new("Second")
+    for task in (first, second):
+        member.do(task, f"touch {task}")
+    monkeypatch.setattr(waits, "milliseconds", lambda _: 0)
+    assert wait_of(member, second)["code"] == "no_lander"
+    member.client.call("landing_claim", {"node": first})
+    until(lambda: wait_of(member, second)["code"] == "queued")
+    member.client.call("landing_release", {"node": first})
+    nodes.by_name["anna"].context.services.get(waits._Sightings).looked_ms = 0
+    assert wait_of(member, second)["code"] == "queued"
+
+
 def test_the_files_that_define_a_check(worker, origin):
     push_as_person(
         origin,
