@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cli.app import App
-from cli.output import cluster
+from cli.output import cluster, reach
 from cli.output.render import peer_name
 from cli.parsing.from_spec import handwritten
 from mesh.core.errors import Unavailable
@@ -24,6 +24,9 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
         app.note(f"{TICKET_NOTE} {data['expires_at']}, for one machine: mesh join TICKET")
+        if not args.get("no_address"):
+            for warning in reach.ticket_warnings(app.call("status")):
+                app.note(warning)
     return 0
 
 

@@ -21,10 +21,12 @@ from cli.app import App, format_error
 from cli.commands.init import host_name
 from cli.commands.invite_sync import TICKET_NOTE
 from cli.commands.up_down import options_of, run_in_foreground, running_options
+from cli.output import reach
 from cli.output.cluster import join_progress
 from cli.parsing.addresses import Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType, read_text
+from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
 from mesh.storage import fscrypt
 from mesh.storage.errors import HomeInUse
@@ -94,6 +96,7 @@ def join(
     listen: tuple[Address, ...],
     peers: tuple[Address, ...],
     advertise: tuple[str, ...],
+    relays: tuple[str, ...],
     mdns: bool | None,
     reset: bool,
     beat: float | None,
@@ -116,11 +119,13 @@ def join(
         listen=listen,
         peers=peers,
         advertise=advertise,
+        relays=relays,
         mdns=mdns,
         reset=reset,
         beat=beat,
         region=region,
     )
+    options = _with_confirmed_relay(app, tickets[-1], options)
     from mesh.node.setup import OtherTicket  # noqa: PLC0415 - slow to import
 
     while True:
@@ -131,6 +136,30 @@ def join(
                 raise
         else:
             return
+
+
+def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
+    """Offer the SSH host in a ticket as a relay, unless the user has named one."""
+    from capability.errors import CapabilityError  # noqa: PLC0415 - slow to import
+    from capability.ticket import decode_ticket  # noqa: PLC0415 - as above
+    from cli.daemon import settings  # noqa: PLC0415 - beside its use
+
+    try:
+        hosts = ssh_hosts_in(map(text_of, decode_ticket(ticket).addresses))
+    except CapabilityError:
+        return options  # Joining reports it.
+    if not hosts or options.relays or any(map(is_ssh, options.peers)):
+        return options
+    if app.is_json or not sys.stdin.isatty():
+        app.note(f"the ticket names an SSH host, which is used only with --relay {hosts[0]}")
+        return options
+    question = f"the ticket names {hosts[0]}. Stay logged in there with ssh, to reach members?"
+    print(f"{question} [y/N] ", end="", file=sys.stderr, flush=True)
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        return options
+    relays, saved = (str(hosts[0]),), options.unsaved_settings
+    saved = settings.load(app.home.path) if saved is None else saved
+    return options._replace(relays=relays, unsaved_settings=saved | {"relays": relays})
 
 
 def _split_tickets(text: str) -> list[str]:
@@ -288,6 +317,9 @@ def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
         if peer.get("last_error") and peer.get("address")
     ]
     attempts = f": {'; '.join(tried[:3])}" if tried else ""
+    if why := next(reach.tunnel_problems(status), None) or reach.why_unreachable(status):
+        attempts += f"; {why[0]}"
+        hint = f"{why[1]}. Until then {hint}"
     return Unavailable(f"no member could be reached within {timeout_s:g} s{attempts}", hint=hint)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import time
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -12,11 +13,16 @@ import click
 
 from cli import interrupts
 from cli.app import App, format_error
-from cli.parsing.addresses import ADDRESS, HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, Address
+from cli.output import reach
+from cli.parsing.addresses import HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, PEER, Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
+from mesh.core.addresses import CONNECTING, is_ssh
 from mesh.core.errors import LocalError, Unknown
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
+
+#: How long `mesh up` waits to report on the tunnels.
+_TUNNELS_S_MAX: Final = 12.0
 
 region_option: Final = click.option(
     "--region",
@@ -48,6 +54,14 @@ def running_options(function: Any) -> Any:
             help="Discover members on the local network. Default: yes.",
         ),
         click.option(
+            "--relay",
+            "relays",
+            multiple=True,
+            metavar="ssh://HOST",
+            help="Reach peers through ssh://[USER@]HOST[:PORT], as when both are behind NAT; "
+            "`none` turns it off. Repeatable.",
+        ),
+        click.option(
             "--advertise",
             multiple=True,
             metavar="HOST:PORT",
@@ -56,10 +70,10 @@ def running_options(function: Any) -> Any:
         click.option(
             "--peer",
             "peers",
-            type=ADDRESS,
+            type=PEER,
             multiple=True,
             metavar="HOST:PORT",
-            help="Connect to the node at this address. Repeatable.",
+            help="Connect to the node at this address, or at ssh://HOST. Repeatable.",
         ),
         click.option(
             "--listen",
@@ -80,6 +94,7 @@ def options_of(
     listen: tuple[Address, ...],
     peers: tuple[Address, ...],
     advertise: tuple[str, ...],
+    relays: tuple[str, ...],
     mdns: bool | None,
     reset: bool,
     beat: float | None,
@@ -94,7 +109,9 @@ def options_of(
     flags: dict[str, Any] = {}
     if advertise:
         advertised = () if advertise == ("none",) else advertise
-        flags["advertise"] = tuple(ADDRESS.convert(text, None, None) for text in advertised)
+        flags["advertise"] = tuple(PEER.convert(text, None, None) for text in advertised)
+    if relays:
+        flags["relays"] = settings.parse("relays", relays)
     lists = {"listen": listen, "peers": peers}
     flags |= {name: addresses for name, addresses in lists.items() if addresses}
     plain = {"mdns": mdns, "beat_s": beat, "region": region}
@@ -137,6 +154,7 @@ def up(
     listen: tuple[Address, ...],
     peers: tuple[Address, ...],
     advertise: tuple[str, ...],
+    relays: tuple[str, ...],
     mdns: bool | None,
     reset: bool,
     beat: float | None,
@@ -148,7 +166,8 @@ def up(
     """
     Start the node in the background; `mesh down` stops it.
 
-    --listen, --peer, --advertise, --mdns, --http, --beat and --region are saved for later starts.
+    --listen, --peer, --advertise, --relay, --mdns, --http, --beat and --region are saved for later
+    starts.
     """
     app.home.open(app.home.path)
     options = options_of(
@@ -156,6 +175,7 @@ def up(
         listen=listen,
         peers=peers,
         advertise=advertise,
+        relays=relays,
         mdns=mdns,
         reset=reset,
         beat=beat,
@@ -174,6 +194,8 @@ def up(
     )
     with interrupts.exiting(interrupts.FAILED, *format_error(app, interrupted)):
         data = spawn.start(options, app.progress)
+        if options.relays or any(map(is_ssh, options.peers)):
+            _report_tunnels(app)
     web = f"\n  HTTP API at http://{data['http'][0]}" if data["http"] else ""
     app.done(data, f"✓ node {data['node_id'][:8]} is up at {', '.join(data['listen'])}{web}")
     if options.http and not data["http"]:
@@ -181,6 +203,20 @@ def up(
             "another program has the port, so the web UI and HTTP API are off: mesh down, then "
             "mesh up --http 127.0.0.1:PORT with another port"
         )
+
+
+def _report_tunnels(app: App) -> None:
+    """Wait for the first attempt of each tunnel, and warn of those that failed."""
+    deadline_s = time.monotonic() + _TUNNELS_S_MAX
+    while True:
+        status = app.call("status")
+        waiting = [row["host"] for row in status["tunnels"] if row["problem"] == CONNECTING]
+        if not waiting or time.monotonic() > deadline_s:
+            break
+        app.progress(f"logging in to {waiting[0]}")
+        time.sleep(0.1)
+    for cause, remedy in reach.tunnel_problems(status):
+        app.warning(f"no tunnel to {cause}; the node keeps trying. Otherwise {remedy}")
 
 
 def run_in_foreground(app: App, options: Any) -> None:

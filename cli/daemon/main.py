@@ -54,6 +54,10 @@ class Options(NamedTuple):
     backup_folder: str = ""
     #: The address of the metrics endpoint; None disables it.
     metrics: tuple[str, int] | None = None
+    #: SSH hosts through which to dial peers and accept them.
+    relays: Sequence[str] = ()
+    #: The command that reaches those of `peers` that TCP does not.
+    dial_command: str = ""
     #: The explicit settings, from this or an earlier start, to save once the node is running. None
     #: if they are already saved.
     unsaved_settings: dict[str, Any] | None = None
@@ -106,12 +110,23 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
 
     try:
         with report_progress_to(report):
-            trio.run(_run, options, manager, started, report)
+            trio.run(_run_with_routes, options, manager, started, report)
     except BaseExceptionGroup as group:
         raise _first(group) from group
 
 
-async def _run(options: Options, manager: ServiceManager, ready: OnReady, report: Report) -> None:
+async def _run_with_routes(
+    options: Options, manager: ServiceManager, ready: OnReady, report: Report
+) -> None:
+    from mesh.transport.routes import open_routes  # noqa: PLC0415 - as above
+
+    async with open_routes(options.relays, options.peers, options.dial_command) as routes:
+        await _run(options, manager, ready, report, routes)
+
+
+async def _run(
+    options: Options, manager: ServiceManager, ready: OnReady, report: Report, routes: Any
+) -> None:
     import trio  # noqa: PLC0415 - as above
 
     from mesh.api.http.listener import bind_web  # noqa: PLC0415 - as above
@@ -122,7 +137,9 @@ async def _run(options: Options, manager: ServiceManager, ready: OnReady, report
     from mesh.transport import tcp  # noqa: PLC0415 - as above
 
     stop = trio.Event()
-    await bootstrap_home(Path(options.home), options.peers, partial(_report_bootstrap, report))
+    await bootstrap_home(
+        Path(options.home), options.peers, partial(_report_bootstrap, report), routes
+    )
     async with open_node(
         options.home,
         listen=options.listen,
@@ -132,6 +149,7 @@ async def _run(options: Options, manager: ServiceManager, ready: OnReady, report
         record=Path(options.record) if options.record else None,
         advertise=options.advertise,
         beat_s=options.beat_s,
+        routes=routes,
     ) as node:
         await save_rebuilt(node, report)
         web = await bind_web(node, options.http)

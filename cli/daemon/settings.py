@@ -11,6 +11,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import os
+import shlex
 import shutil
 import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -20,8 +21,18 @@ from typing import Any, Final, NamedTuple
 
 import click
 
-from cli.parsing.addresses import ADDRESS, LISTEN, LISTEN_DEFAULT, LOOPBACK, Address, AddressType
+from cli.parsing.addresses import (
+    ADDRESS,
+    LISTEN,
+    LISTEN_DEFAULT,
+    LOOPBACK,
+    PEER,
+    RELAY,
+    Address,
+    AddressType,
+)
 from cli.parsing.parameter_types import RegionType, SecondsType, read_text
+from mesh.core.addresses import text_of
 from mesh.core.errors import MeshError, UsageError
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, FILES_QUOTA_MB
 
@@ -30,6 +41,8 @@ FILE: Final = "config.toml"
 LEGACY_FILE: Final = "up.json"
 #: The size limit of the file; about a thousand times a typical one.
 _CHARACTERS_MAX: Final = 262_144
+#: Half of the addresses that peers keep for a node.
+RELAYS_MAX: Final = 4
 _EMPTY_LIST: Final = "none"
 _HEADER: Final = "This node's settings. `mesh config get` lists them all."
 
@@ -60,6 +73,21 @@ def _addresses(kind: AddressType) -> Callable[[Any], tuple[Address, ...]]:
         return tuple(kind.convert(address, None, None) for address in pairs)
 
     return read
+
+
+def _relays(value: Any) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple):
+        raise TypeError('expected a list of SSH hosts, such as ["ssh://ann@example.org"]')
+    hosts = tuple(dict.fromkeys(RELAY.convert(host, None, None) for host in value))
+    if len(hosts) > RELAYS_MAX:
+        raise ValueError(f"{len(hosts)} relays are named, and the limit is {RELAYS_MAX}")
+    return hosts
+
+
+def _command(value: Any) -> str:
+    if not isinstance(value, str):
+        raise TypeError('expected a command in one string, such as "nc -x proxy:1080 %h %p"')
+    return value if shlex.split(value) else ""
 
 
 def _yes_or_no(value: Any) -> bool:
@@ -128,14 +156,21 @@ SETTINGS: Final[Mapping[str, Setting]] = {
     "listen": Setting(
         _addresses(LISTEN), [LISTEN_DEFAULT], "Addresses to listen on.", is_list=True
     ),
-    "peers": Setting(
-        _addresses(ADDRESS), [], "Addresses of other nodes to connect to.", is_list=True
-    ),
+    "peers": Setting(_addresses(PEER), [], "Addresses of other nodes to connect to.", is_list=True),
     "advertise": Setting(
-        _addresses(ADDRESS),
+        _addresses(PEER),
         None,
         "Addresses for peers to dial, if not those of `listen`.",
         is_list=True,
+    ),
+    "relays": Setting(
+        _relays, [], "SSH hosts through which to reach peers: ssh://USER@HOST.", is_list=True
+    ),
+    "dial_command": Setting(
+        _command,
+        "",
+        "A command that connects to host %h, port %p of `peers`.",
+        is_up_option=False,
     ),
     "mdns": Setting(_yes_or_no, True, "Whether to discover members on the local network."),
     "beat_s": Setting(
@@ -386,13 +421,9 @@ def to_file_format(value: Any) -> Any:
     if not isinstance(value, tuple | list):
         return value
     if len(value) == 2 and isinstance(value[1], int):
-        return _address(*value)
-    pairs = (item if isinstance(item, str) else _address(*item) for item in value)
+        return text_of((value[0], value[1]))
+    pairs = (item if isinstance(item, str) else text_of(item) for item in value)
     return list(pairs)
-
-
-def _address(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def without_up_options(home: Path) -> dict[str, Any]:

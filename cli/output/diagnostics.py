@@ -7,12 +7,13 @@ show which of two nodes is at fault, it blames neither.
 
 from __future__ import annotations
 
-import re
 import sys
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
+from cli.output import reach
 from cli.output.render import one_line, peer_name
+from mesh.core.addresses import is_private
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.status_texts import CLOSED_BY_PEER, COPY_RUNS_THERE, DIVERGED, LOG_ENDED, RECOVERING
 
@@ -197,15 +198,17 @@ def check_network(status: dict[str, Any]) -> Iterator[Finding]:
         yield Finding("peers", True, f"{connected} connected")
     yield from check_addresses(status)
     yield from check_local_network(status)
+    for tunnel in status.get("tunnels") or ():
+        if not tunnel["problem"]:
+            yield Finding("tunnel", True, f"logged in to {tunnel['host']}")
+    if why := reach.why_unreachable(status):
+        # Peers that are switched off look the same.
+        yield Finding("network", True, f"{why[0]}; {why[1]}")
 
 
 LOCAL_NETWORK_REMEDY: Final = (
     "macOS 15 and later can refuse a user's service the local network without asking; allow Python "
     "in System Settings > Privacy & Security > Local Network, or install the service with --system"
-)
-#: Private and link-local addresses, and mDNS names.
-_LOCAL_ADDRESS: Final = re.compile(
-    r"(10|192\.168|172\.(1[6-9]|2\d|3[01])|169\.254)\.\d|\[(fe80|f[cd]\w\w):|.*\.local\.?(:|$)"
 )
 
 
@@ -215,7 +218,7 @@ def check_local_network(status: dict[str, Any], platform: str = sys.platform) ->
         entry["address"]
         for entry in (*status["peers"], *(status.get("dials") or ()))
         if "No route to host" in (entry.get("last_error") or "")
-        and _LOCAL_ADDRESS.match(entry["address"] or "")
+        and is_private(entry["address"] or "")
     }
     if platform == "darwin" and addresses:
         # A machine that is switched off gives the same error.
@@ -282,6 +285,8 @@ def check_addresses(status: dict[str, Any]) -> Iterator[Finding]:
                 f"{dial['address']}: {dial['last_error']}",
                 "check that a member of this mesh listens there, or forget it: mesh up --reset",
             )
+    for cause, remedy in reach.tunnel_problems(status):
+        yield Finding("tunnel", False, cause, remedy)
     mdns = status.get("mdns")
     if mdns not in {None, "ok", "off"}:
         yield Finding(

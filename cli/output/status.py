@@ -237,6 +237,7 @@ def peers(found: list[dict[str, Any]]) -> str:
         (
             peer_name(peer),
             or_dash(peer["address"]),
+            or_dash(peer.get("route")),
             peer["state"],
             {True: "yes", False: "no", None: UNKNOWN}[peer["in_sync"]],
             or_dash(_rounded(peer["rtt_ms"]), " ms"),
@@ -245,7 +246,7 @@ def peers(found: list[dict[str, Any]]) -> str:
         )
         for peer in found
     ]
-    header = ("PEER", "ADDRESS", "STATE", "IN SYNC", "RTT", "HEARD", "")
+    header = ("PEER", "ADDRESS", "ROUTE", "STATE", "IN SYNC", "RTT", "HEARD", "")
     return table(rows, header) or "no peers known"
 
 

@@ -6,6 +6,8 @@ from typing import Final
 
 import click
 
+from mesh.core.addresses import SSH, ssh_host
+
 #: A node listens on every interface by default, on one fixed port so that a firewall can allow it.
 #: The port is unassigned.
 PORT_DEFAULT: Final = 7340
@@ -51,6 +53,45 @@ ADDRESS: Final = AddressType("0.0.0.0")  # noqa: S104 - not bound to
 #: An address to listen on; without a host, every interface. This repeats
 #: `mesh.transport.tcp.EVERYWHERE`, which is too slow to import for every command.
 LISTEN: Final = AddressType("::")
+
+
+class PeerType(AddressType):
+    """A click type for a node's address: HOST:PORT, or ssh://HOST/PORT on an SSH host."""
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Address:
+        if not isinstance(value, str) or not value.startswith(SSH):
+            return super().convert(value, param, ctx)
+        name, _, port = value.removeprefix(SSH).partition("/")
+        port = port or str(PORT_DEFAULT)
+        if not port.isdecimal() or not 0 < int(port) <= 65_535:
+            self.fail(
+                f"{value!r} does not end in a node's port, as ssh://HOST/7340 does", param, ctx
+            )
+        return RELAY.convert(SSH + name, param, ctx), int(port)
+
+
+class RelayType(click.ParamType[str]):
+    """A click type for an SSH host."""
+
+    name = "ssh://HOST"
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> str:
+        host = ssh_host(str(value).strip().removesuffix("/"))
+        if host is None:
+            self.fail(
+                f"{value!r} is not ssh://[USER@]HOST[:PORT], such as ssh://ann@example.org",
+                param,
+                ctx,
+            )
+        return str(host)
+
+
+PEER: Final = PeerType("0.0.0.0")  # noqa: S104 - not bound to
+RELAY: Final = RelayType()
 
 
 class LoopbackType(AddressType):

@@ -19,6 +19,7 @@ from capability.links import AuthorityEntry
 from capability.verdict import Verdict
 from crdt.classes import define
 from crdt.hlc import milliseconds
+from mesh.core.addresses import text_of
 from mesh.core.chunks import META_BACKFILL
 from mesh.core.effects import Effect, Log
 from mesh.core.inputs import Address, LinkOpened, Now
@@ -286,7 +287,7 @@ def _peers(
         # An inbound peer's hello has its current address; stored ones may be stale.
         where = state.address or next(iter(state.hello.addresses), None)
         if where is not None:
-            row["address"] = _text_of(where)
+            row["address"] = text_of(where)
     return [rows[node] for node in sorted(rows)]
 
 
@@ -304,7 +305,7 @@ def _dials(peers: Iterable[PeerView]) -> list[dict[str, object]]:
     """List the addresses this node tried where no node, or an unexpected one, answered."""
     return [
         {
-            "address": _text_of(address),
+            "address": text_of(address),
             "state": view.state,
             "last_error": view.last_error,
             "node_id": view.node.hex() or None,
@@ -333,14 +334,9 @@ def _known_peer_row(replica: Replica, view: PeerView) -> dict[str, object]:
     row = _empty_peer_row(replica, view.node)
     row.update(
         name=profile_name(replica.store, view.node) or view.name or row["name"],
-        address=_text_of(view.addresses[0]) if view.addresses else None,
+        address=text_of(view.addresses[0]) if view.addresses else None,
         state=view.state,
         last_error=view.last_error,
         refused=view.refused,
     )
     return row
-
-
-def _text_of(address: Address) -> str:
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

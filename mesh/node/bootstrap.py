@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from io import BufferedReader, RawIOBase
 from pathlib import Path
 from typing import Any, BinaryIO, Final
@@ -32,7 +33,7 @@ from mesh.engine.hello import EngineConfig, Refused, RemotePeer
 from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.clock import system_now
-from mesh.node.handshake import ChannelKeys, run_handshake
+from mesh.node.handshake import ChannelKeys, greet
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.replica.bootstrap.backfill import backfill_record
 from mesh.replica.bootstrap.sender import (
@@ -49,6 +50,7 @@ from mesh.storage import Home, SqliteStore
 from mesh.storage.bootstrap import import_all, import_state
 from mesh.storage.transaction import Transaction
 from mesh.transport import tcp
+from mesh.transport.routes import TCP_ONLY, Routes
 
 #: How long to wait for a member's hello before falling back to anti-entropy. An estimate.
 HELLO_S_MAX: Final = 10.0
@@ -70,6 +72,7 @@ async def bootstrap_home(
     home_path: Path,
     peers: Sequence[Address] = (),
     on_progress: Callable[[int], None] = lambda _: None,
+    routes: Routes = TCP_ONLY,
 ) -> int:
     """
     Download a peer's state snapshot or whole log for a node that has joined but never run.
@@ -78,6 +81,7 @@ async def bootstrap_home(
         home_path: The new node's data directory. The node must not be running.
         peers: Addresses of peers to try, besides those in the node's invitation.
         on_progress: Called after each chunk with the number of bytes received so far.
+        routes: The tunnels that may be used.
 
     Returns:
         The number of log entries that the download covers, or 0 if nothing was transferred and
@@ -89,21 +93,24 @@ async def bootstrap_home(
             if store.meta(META_JOIN_SEED) is None or store.last_n() != 1 or store.pending():
                 return 0
             ticket_peers = read_addresses(store.meta(META_TICKET_PEERS))
+            addresses = dict.fromkeys((*ticket_peers, *routes.on_relays(ticket_peers), *peers))
             with trio.move_on_after(TRANSFER_S_MAX):
-                return await _transfer(
-                    home, store, tuple(dict.fromkeys((*ticket_peers, *peers))), on_progress
-                )
+                return await _transfer(home, store, tuple(addresses), on_progress, routes)
     return 0
 
 
 async def _transfer(
-    home: Home, store: SqliteStore, addresses: Sequence[Address], on_progress: Callable[[int], None]
+    home: Home,
+    store: SqliteStore,
+    addresses: Sequence[Address],
+    on_progress: Callable[[int], None],
+    routes: Routes,
 ) -> int:
     signer = SeedSigner(home.seed())
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
-    connection = await _dial_first(addresses, keys)
+    connection = await _dial_first(addresses, keys, routes)
     if connection is None:
         return 0
     try:
@@ -190,23 +197,21 @@ class _PeerConnection:
         await trio.aclose_forcefully(self.stream)
 
 
-async def _dial_first(addresses: Sequence[Address], keys: ChannelKeys) -> _PeerConnection | None:
+async def _dial_first(
+    addresses: Sequence[Address], keys: ChannelKeys, routes: Routes
+) -> _PeerConnection | None:
     """Dial all *addresses* at once, and return the first authenticated connection, or None."""
     connections: list[_PeerConnection] = []
 
     async def dial(address: Address) -> None:
         with suppress(*_TRANSFER_ERRORS):
-            stream = await tcp.dial(address)
-            try:
-                channel = keys.channel(outbound=True)
-                done = await run_handshake(stream, channel, keys, expected=None)
-                caller = RemotePeer(done.peer, done.handshake_hash)
-                if not connections:
-                    connections.append(_PeerConnection(stream, channel, caller, deque(done.early)))
-                    nursery.cancel_scope.cancel()
-            finally:
-                if not connections or connections[0].stream is not stream:
-                    await trio.aclose_forcefully(stream)
+            stream, (channel, done), _ = await routes.connect(address, partial(greet, keys, None))
+            if connections:
+                await trio.aclose_forcefully(stream)
+                return
+            caller = RemotePeer(done.peer, done.handshake_hash)
+            connections.append(_PeerConnection(stream, channel, caller, deque(done.early)))
+            nursery.cancel_scope.cancel()
 
     with trio.move_on_after(HELLO_S_MAX):
         async with trio.open_nursery() as nursery:

@@ -133,6 +133,14 @@ async def run_handshake(
         ) from error
 
 
+async def greet(
+    keys: ChannelKeys, expected: NodeKey | None, stream: trio.abc.Stream
+) -> tuple[Channel, Authenticated]:
+    """Perform the dialling side's handshake; see `run_handshake`."""
+    channel = keys.channel(outbound=True)
+    return channel, await run_handshake(stream, channel, keys, expected=expected)
+
+
 def _authenticate(
     events: Sequence[ChannelEvent], keys: ChannelKeys, expected: NodeKey | None
 ) -> Authenticated:

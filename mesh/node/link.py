@@ -32,6 +32,7 @@ from mesh.core.errors import LocalError
 from mesh.core.inputs import Input, Measured, OutboxDrained, Received
 from mesh.core.limits import HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS, MESSAGE_BYTES_MAX, OUTBOX_BYTES_MAX
 from mesh.core.status_texts import CLOSED_BY_PEER
+from mesh.transport.routes import DIRECT
 
 #: Close a link whose peer reads nothing for this long, even if it still sends pings. An estimate:
 #: longer than a slow disk's worst pause, and shorter than a person will wait.
@@ -82,6 +83,8 @@ class Link:
     #: Whether this side dialled. It then sends the pings, which prove liveness in both directions;
     #: the other side pings only when they stop.
     outbound: bool = True
+    #: How the connection travels; see `mesh.transport.routes`.
+    route: str = DIRECT
     dropped: int = 0
     rtt_ms: float | None = None
     has_received_message: bool = False

@@ -7,8 +7,10 @@ dialled. Each `LinkOpened` is followed by exactly one `LinkClosed`.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Final
 
 import trio
@@ -16,7 +18,7 @@ from attrs import Factory
 
 from capability.ids import NodeKey
 from crdt.classes import define, field
-from mesh.channel import Channel, ChannelError, OtherNode, OwnNode
+from mesh.channel import Channel, OtherNode, OwnNode
 from mesh.core.effects import Log
 from mesh.core.inputs import Address, DialFailed, LinkClosed, LinkOpened
 from mesh.core.limits import LINKS_MAX
@@ -25,15 +27,16 @@ from mesh.node.handshake import (
     HANDSHAKE_MESSAGE_S_MAX,
     Authenticated,
     ChannelKeys,
+    greet,
     run_handshake,
 )
 from mesh.node.keepalive import Keepalive
 from mesh.node.link import CLOSE_S_MAX, Link, Put
 from mesh.transport.rate_limit import HandshakeRateLimiter
+from mesh.transport.routes import DIAL_ERRORS, DIRECT, TCP_ONLY, Routes
 from mesh.transport.tcp import (
     DialError,
     HandshakeGate,
-    dial,
     own_host,
     peer_address,
     serve,
@@ -72,6 +75,9 @@ class Links:
     #: Given a connection's local host, returns this node's current addresses, which can change
     #: while it runs. None means those from startup.
     listening: Callable[[str], tuple[Address, ...] | None] = lambda _: None
+    routes: Routes = TCP_ONLY
+    #: Set when a connection opens through a tunnel.
+    tunnel_opened: trio.Event = field(factory=trio.Event)
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
     _next_number: int = 1
     _open: dict[int, Link] = field(factory=dict)
@@ -115,6 +121,27 @@ class Links:
         """Dial a peer in the background; the outcome is queued as `LinkOpened` or `DialFailed`."""
         assert self._nursery is not None, "links are not running"
         self._nursery.start_soon(self._dial, address, node)
+
+    def try_also(
+        self, addresses: Sequence[Address], node: NodeKey, *, routes: Routes | None = None
+    ) -> None:
+        """Dial *addresses* in turn in the background, and report only a connection that opens."""
+
+        async def dial() -> None:
+            for address in addresses:
+                opened = None
+                with contextlib.suppress(*DIAL_ERRORS):
+                    opened = await self._try_dial(address, node, routes or self.routes)
+                if opened is not None:
+                    await self._serve(*opened, outbound=True, address=address)
+                    return
+
+        assert self._nursery is not None, "links are not running"
+        self._nursery.start_soon(dial)
+
+    def peer_routes(self) -> dict[NodeKey, str]:
+        """Return the route of each peer's newest connection."""
+        return {link.peer: link.route for link in self._open.values()}
 
     def send(self, number: int, data: bytes) -> bool:
         """
@@ -162,7 +189,9 @@ class Links:
         address = peer_address(stream)
         await self.serve_stream(stream, address)
 
-    async def serve_stream(self, stream: trio.abc.Stream, address: Address) -> None:
+    async def serve_stream(
+        self, stream: trio.abc.Stream, address: Address, route: str = DIRECT
+    ) -> None:
         """Authenticate an incoming peer connection, and then serve it until it ends."""
         if not self.rate_limiter.admits(address[0]):
             self._warn("link.refused", address, "too many connection attempts in a short time")
@@ -182,7 +211,7 @@ class Links:
                     expected=None,
                     message_s_max=HANDSHAKE_MESSAGE_S_MAX,
                 )
-            except (ChannelError, DialError, OSError, trio.BrokenResourceError) as error:
+            except DIAL_ERRORS as error:
                 self._warn("link.refused", address, str(error) or type(error).__name__)
             except Exception as error:  # noqa: BLE001 - a stranger's connection cannot end the node
                 self._warn("link.failed", address, f"{type(error).__name__}: {error}")
@@ -191,15 +220,15 @@ class Links:
                 if ready is None:
                     await trio.aclose_forcefully(stream)
         if ready is not None:
-            await self._serve(stream, channel, ready, outbound=False, address=address)
+            await self._serve(stream, channel, ready, route, outbound=False, address=address)
 
     async def _dial(self, address: Address, node: NodeKey | None) -> None:
         with trio.CancelScope() as scope:
             self._connecting.add(scope)
             self._dials += 1
             try:
-                opened = await self._try_dial(address, node)
-            except (ChannelError, DialError, OSError, trio.BrokenResourceError) as error:
+                opened = await self._try_dial(address, node, self.routes)
+            except DIAL_ERRORS as error:
                 reason = str(error) or type(error).__name__
                 is_other, is_own = isinstance(error, OtherNode), isinstance(error, OwnNode)
                 await self.put(DialFailed(address, reason, is_other, is_own))
@@ -213,37 +242,34 @@ class Links:
                 self._dials -= 1
                 self._connecting.discard(scope)
         if not scope.cancelled_caught:
-            stream, channel, ready = opened
-            await self._serve(stream, channel, ready, outbound=True, address=address)
+            await self._serve(*opened, outbound=True, address=address)
 
     async def _try_dial(
-        self, address: Address, node: NodeKey | None
-    ) -> tuple[trio.SocketStream, Channel, Authenticated]:
+        self, address: Address, node: NodeKey | None, routes: Routes
+    ) -> tuple[trio.abc.Stream, Channel, Authenticated, str]:
         if self.is_offline or self.is_paused or self._dials > DIALS_MAX:
             raise DialError(
                 "cannot dial: this node is offline, restarting or stopping, or has too many "
                 "connection attempts in progress"
             )
-        stream = await dial(address)
-        try:
-            channel = self.keys.channel(outbound=True)
-            return stream, channel, await run_handshake(stream, channel, self.keys, expected=node)
-        except BaseException:
-            await trio.aclose_forcefully(stream)
-            raise
+        stream, (channel, ready), route = await routes.connect(
+            address, partial(greet, self.keys, node)
+        )
+        return stream, channel, ready, route
 
     async def _serve(
         self,
         stream: trio.abc.Stream,
         channel: Channel,
         ready: Authenticated,
+        route: str,
         *,
         outbound: bool,
         address: Address,
     ) -> None:
         number = next(self._numbers)
         self._next_number = number + 1
-        link = Link(number, ready.peer, stream, channel, self.put, outbound)
+        link = Link(number, ready.peer, stream, channel, self.put, outbound, route)
         if len(self._open) >= OPEN_LINKS_MAX:
             self._close_idle_link()
         if len(self._open) >= OPEN_LINKS_MAX or self.is_paused:
@@ -254,6 +280,8 @@ class Links:
             return
         self._open[number] = link
         self.keepalive.opened()
+        if route != DIRECT:
+            self.tunnel_opened.set()
         log_fields: tuple[tuple[str, object], ...] = (
             ("link", ready.handshake_hash[:LINK_NAME_BYTES]),
             ("number", number),

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, cast
 
 import trio
 
@@ -47,6 +47,7 @@ from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
+from mesh.node.tunnels import tunnel_rows
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
@@ -55,6 +56,7 @@ from mesh.swarm.heartbeats import Beats
 from mesh.swarm.waiting import IdleAgents
 from mesh.transport import tcp
 from mesh.transport.discovery import Request
+from mesh.transport.routes import TCP_ONLY, Routes
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.node_profile import profile_name
 from mesh.worknode.orphans import OrphanIndex
@@ -159,8 +161,13 @@ class Node:
         heard_ms = {
             link: int(connection.received_s * 1000) for link, connection in parts.links.open.items()
         }
+        status = parts.driver.engine.status(self.now(), heard_ms)
+        routes = {peer.hex(): route for peer, route in parts.links.peer_routes().items()}
+        for peer in cast("list[dict[str, Any]]", status["peers"]):
+            peer["route"] = routes.get(peer["node_id"])
         return {
-            **parts.driver.engine.status(self.now(), heard_ms),
+            **status,
+            "tunnels": tunnel_rows(parts.links.routes),
             "name": self.name,
             "running": True,
             "listen": [tcp.text_of(address) for address in self.listen_addresses],
@@ -339,6 +346,7 @@ async def open_node(
     advertise: Sequence[Address] | None = None,
     is_offline: bool = False,
     beat_s: float = BEAT_MS / 1000,
+    routes: Routes = TCP_ONLY,
 ) -> AsyncIterator[Node]:
     """
     Run a node without background services; `mesh.open_node` describes the arguments.
@@ -347,7 +355,9 @@ async def open_node(
     """
     self_test()
     region_label = region_name(region)
-    options = Options(mdns, name, region_label, record, advertise, is_offline, _beat_ms(beat_s))
+    options = Options(
+        mdns, name, region_label, record, advertise, is_offline, _beat_ms(beat_s), routes
+    )
     failure: Exception | None = None
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)
@@ -359,7 +369,9 @@ async def open_node(
         async with trio.open_nursery() as nursery:
             await nursery.start(parts.run, listeners)
             try:
-                await node.find_all(read_addresses(store.meta(META_TICKET_PEERS)), "ticket")
+                ticket = read_addresses(store.meta(META_TICKET_PEERS))
+                guesses = () if node.peer_names() else routes.on_relays(ticket)
+                await node.find_all((*ticket, *guesses), "ticket")
                 await node.find_all(peers, USER)
                 yield node
             except Exception as error:  # noqa: BLE001 - raised below, outside of the group

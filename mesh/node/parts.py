@@ -37,6 +37,7 @@ from mesh.node.links import Links
 from mesh.node.recorder import Recorder
 from mesh.node.replay import ReplayResult, replay_with
 from mesh.node.subscriptions import Subscriptions
+from mesh.node.tunnels import Tunnels, with_relays
 from mesh.observe.limiter import LogLimiter
 from mesh.observe.logs import NodeLog
 from mesh.replica.state.entry_store import META_UNVERIFIED
@@ -44,6 +45,7 @@ from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.storage import Home, SqliteStore
 from mesh.transport.discovery import Announcement, Discovery
 from mesh.transport.interfaces import nearest_first, own_addresses, reachable_at
+from mesh.transport.routes import TCP_ONLY, Routes
 
 _SEED_BYTES: Final = 7
 
@@ -59,6 +61,7 @@ class Options:
     advertise: Sequence[Address] | None
     is_offline: bool = False
     beat_ms: int = BEAT_MS
+    routes: Routes = TCP_ONLY
 
 
 @define(eq=False)
@@ -84,7 +87,8 @@ class Parts:
 
     def advertised(self) -> tuple[Address, ...]:
         """Return the addresses at which peers should dial this node on its current interfaces."""
-        return _advertised(self.bound, own_addresses(), self.advertise)
+        direct = _advertised(self.bound, own_addresses(), self.advertise)
+        return with_relays(direct, self.links.routes, self.signer.public)
 
     async def run(
         self,
@@ -104,6 +108,7 @@ class Parts:
                 await nursery.start(self.links.run, listeners)
                 await nursery.start(self.driver.run)
                 nursery.start_soon(self.file_jobs.run)
+                nursery.start_soon(Tunnels(self.links, self.driver).run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)
                 nursery.start_soon(partial(verify_bootstrap, self.store, self.driver, self.log))
@@ -147,8 +152,9 @@ async def assemble(
     subscriptions = Subscriptions(store)
     inbox = Inbox(may_wait=is_broadcast)
     keys = ChannelKeys.create(signer, mesh_id)
-    listening = partial(_listening, tuple(bound), options.advertise)
+    listening = partial(_listening, tuple(bound), options, signer.public)
     links = Links(keys, inbox.put, log, is_offline=options.is_offline, listening=listening)
+    links.routes = options.routes
     file_jobs = FileJobs(home.path, lambda: driver.engine.replica, inbox.put)
     driver: Driver[Engine] = Driver(
         engine,
@@ -204,7 +210,7 @@ def _advertised(
 
 
 def _listening(
-    bound: Sequence[Address], advertise: Sequence[Address] | None, host: str
+    bound: Sequence[Address], options: Options, node_key: NodeKey, host: str
 ) -> tuple[Address, ...] | None:
     """
     Return the addresses to advertise to a peer that is connected to the local address *host*.
@@ -212,10 +218,11 @@ def _listening(
     Those closest to *host* come first. Return None if the network interfaces cannot be listed.
     """
     try:
-        return nearest_first(_advertised(bound, own_addresses(), advertise), host)
+        direct = nearest_first(_advertised(bound, own_addresses(), options.advertise), host)
     except OSError:
         # The interfaces are changing; the addresses from startup are as good a guess as any.
         return None
+    return with_relays(direct, options.routes, node_key)
 
 
 async def _config(store: SqliteStore, bound: Sequence[Address], options: Options) -> EngineConfig:

@@ -20,6 +20,7 @@ from typing import Final
 import trio
 
 from crdt.classes import define, field
+from mesh.core.addresses import text_of as text_of  # noqa: PLC0414 - exported
 from mesh.core.errors import Conflict, UsageError
 from mesh.core.inputs import Address
 
@@ -59,12 +60,6 @@ class AddressUnusable(UsageError):
 
 class DialError(Exception):
     """A TCP connection to a peer could not be opened. The message gives the cause."""
-
-
-def text_of(address: Address) -> str:
-    """Format an address as HOST:PORT, with IPv6 hosts in brackets."""
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def parse_address(text: str) -> Address:
@@ -209,9 +204,10 @@ def own_host(stream: trio.abc.Stream) -> str:
     if not isinstance(stream, trio.SocketStream):
         return ""
     try:
-        return str(stream.socket.getsockname()[0])
+        name = stream.socket.getsockname()
     except OSError:
         return ""
+    return str(name[0]) if isinstance(name, tuple) else ""
 
 
 def peer_address(stream: trio.SocketStream) -> Address:

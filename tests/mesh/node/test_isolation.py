@@ -8,7 +8,6 @@ import trio.testing
 
 from mesh.core.events import Event
 from mesh.core.inputs import DialFailed, Input, LinkClosed, LinkOpened, Received
-from mesh.node import links as links_module
 from mesh.node.handshake import run_handshake
 from tests.mesh.node.helpers import Endpoint, event, running, signer
 
@@ -77,7 +76,7 @@ async def test_error_in_a_dial_is_a_failed_dial(
         await trio.lowlevel.checkpoint()
         raise RuntimeError("a mistake")
 
-    monkeypatch.setattr(links_module, "dial", fail)
+    monkeypatch.setattr("mesh.transport.tcp.dial", fail)
     host = Endpoint.of(9)
     async with trio.open_nursery() as nursery:
         await nursery.start(host.links.run, [])

@@ -1,0 +1,60 @@
+"""What `invite`, `join`, `up` and `doctor` say when machines cannot reach each other."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from mesh.core.addresses import is_private, ssh_hosts_in
+
+NAT_REMEDY: Final = (
+    "use a VPN, or give both machines an SSH host that they can reach: --relay ssh://USER@HOST"
+)
+#: The errors of an address that nothing answers, unlike a refusal or a failed handshake.
+_SILENCE: Final = ("no answer", "No route to host", "Network is unreachable", "timed out")
+
+
+def ticket_warnings(status: dict[str, Any]) -> Iterator[str]:
+    """Yield why this node's tickets may work only on its own network."""
+    advertised = status["advertised"]
+    for cause, remedy in tunnel_problems(status):
+        yield f"no tunnel to {cause}; {remedy}"
+    remote = [text for text in advertised if not text.startswith(("127.", "[::1]", "localhost:"))]
+    if remote and all(map(is_private, remote)):
+        yield (
+            f"the ticket has only private addresses, such as {remote[0]}. For a machine on another "
+            f"network, {NAT_REMEDY}"
+        )
+
+
+def tunnel_problems(status: dict[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield the cause and the remedy for each SSH host that this node cannot use."""
+    for tunnel in status.get("tunnels") or ():
+        host, problem = tunnel["host"], tunnel["problem"]
+        if problem and "forbids" in problem:
+            yield f"{host}: {problem}", "allow TCP forwarding for this account, or use another host"
+        elif problem:
+            remedy = f"check that `ssh {host}` logs in with no prompt, then: mesh down; mesh up"
+            yield f"{host}: {problem}", remedy
+
+
+def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
+    """Return a likely cause and its remedy if the network keeps this node from all its peers."""
+    if any(peer["state"] == "connected" for peer in status["peers"]):
+        return None
+    dials = status.get("dials") or ()
+    addresses = [dial["address"] for dial in dials]
+    hosts = ssh_hosts_in(addresses)
+    if hosts and not status.get("tunnels"):
+        return (
+            f"a member is behind the SSH host {hosts[0]}, which you have not named",
+            f"if you trust that host: mesh down, then mesh up --relay {hosts[0]}",
+        )
+    errors = [dial["last_error"] for dial in dials if dial["last_error"]]
+    is_silent = all(any(text in error for text in _SILENCE) for error in errors)
+    if errors and is_silent and all(map(is_private, addresses)):
+        return (
+            "the members have only private addresses, so they are off, or behind NAT or a firewall",
+            NAT_REMEDY,
+        )
+    return None
