@@ -262,7 +262,7 @@ class Links:
         stream: trio.abc.Stream,
         channel: Channel,
         ready: Authenticated,
-        route: str,
+        route: str = DIRECT,
         *,
         outbound: bool,
         address: Address,
