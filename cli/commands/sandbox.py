@@ -59,7 +59,7 @@ def sandbox(
         raise UsageError("no command was given", hint="add -- COMMAND, or --dry-run")
     folder, process = Path.cwd(), identity(os.getpid())
     seat = Seat(sessions.of_process("sandbox", process), process.text(), linked_project() or "/")
-    opened = open_sandbox(app.home, folder, wrap=wrap, agent=agent, variables=env)
+    opened = open_sandbox(app.home, folder, wrap=wrap, agent=agent, words=words, variables=env)
     if dry_run:
         with closing(opened):
             _show(app, opened, seat)

@@ -127,7 +127,7 @@ def work(
         show_dry_run(app, agents.driver(app, words, model), {**wanted, "checks": checks or None})
         return 0
     connection = connect(app)
-    sandbox.start(connection, agents.agent)
+    sandbox.start(connection, agents.agent, words)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
     if agents.agent:

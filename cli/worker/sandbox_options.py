@@ -109,20 +109,26 @@ class SandboxOptions:
         environment = {**toolkit.environment, _INHERITED: json.dumps(asdict(self))}
         return evolve(toolkit, environment=environment, is_trusted=True)
 
-    def enforce(self, home: Home, agent: str | None = None) -> AbstractContextManager[None]:
+    def enforce(
+        self, home: Home, agent: str | None = None, words: Sequence[str] = ()
+    ) -> AbstractContextManager[None]:
         """Confine the commands that start in the block. Raises Precondition if that fails."""
         if not self.is_on:
             return nullcontext()
         from mesh.worker.sandbox.setup import confining, open_sandbox  # noqa: PLC0415 - 30 ms
 
-        return confining(open_sandbox(home, Path.cwd(), wrap=self.wrap, agent=agent), Path.cwd())
+        return confining(
+            open_sandbox(home, Path.cwd(), wrap=self.wrap, agent=agent, words=words), Path.cwd()
+        )
 
-    def start(self, connection: Connection, agent: str | None = None) -> None:
+    def start(
+        self, connection: Connection, agent: str | None = None, words: Sequence[str] = ()
+    ) -> None:
         """Confine a worker until the click command ends, or warn that its *agent* is unconfined."""
         context = click.get_current_context()
         if self.is_on:
             _require_confining_node(connection)
-            context.with_resource(self.enforce(connection.home, agent))
+            context.with_resource(self.enforce(connection.home, agent, words))
         elif agent and context.get_parameter_source("sandbox") is ParameterSource.DEFAULT:
             connection.note(
                 "the agent runs unconfined, with your files, credentials and this node's key; add "

@@ -18,12 +18,13 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
+from mesh.worker.git.process import Git
 from mesh.worker.sandbox import mounts
-from mesh.worker.sandbox.git_view import GitView, config_text, git_settings
+from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.policy import CERTIFICATES
-from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts, subcommand
+from mesh.worker.sandbox.sandbox import Room, Sandbox, subcommand
 
 #: The proxy's port in a cell. Tests and development servers are unlikely to want it.
 _PROXY_PORT: Final = 18_631
@@ -127,7 +128,8 @@ class Bubblewrap(Sandbox):
         home, private, login = Path.home(), room.files / "home", self.policy.login
         private.mkdir()
         # The command could have replaced a path in its folder with a link to anywhere.
-        found = [mount for mount in self._base if not f"{mount.path}/".startswith(f"{room.top}/")]
+        base = [*self._base, *map(Mount, self.policy.scripts if room.seat else ())]
+        found = [mount for mount in base if not f"{mount.path}/".startswith(f"{room.top}/")]
         found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
@@ -149,17 +151,14 @@ class Bubblewrap(Sandbox):
         self._views.append(view)
         room.resources.callback(view.take_back)
         room.resources.callback(self._views.remove, view)
-        named = dict(settings)
-        keys = ("core.hookspath", "core.excludesfile", "core.attributesfile")
-        paths = [Path(os.path.expanduser(named.get(key, ""))) for key in keys]  # noqa: PTH111
-        paths += [Path.home() / ".config/git" / name for name in ("ignore", "attributes")]
-        paths += [layout.common / "hooks"] if layout.is_linked else []
+        paths = named_files(layout, settings)
         if subcommand(room.git) == "submodule":
-            sources = (word.partition(".url=")[2] for word in room.git)
-            paths += [layout.common / "modules", *map(Path, sources)]
-        shown = (path for path in paths if path.is_absolute() and path.exists())
-        outside = (p for p in shown if not p.is_relative_to(room.top) or layout.common in p.parents)
-        return [*found, *map(Mount, outside)]
+            # Those of the user's checkout: the worktree's .gitmodules could name any folder.
+            listing = ("config", "-zf", ".gitmodules", "--get-regexp", r"^submodule\..*\.path$")
+            entries = filter(None, Git(self.top).run(*listing).output.split("\0"))
+            sources = ((self.top / entry.partition("\n")[2]).resolve() for entry in entries)
+            paths += [layout.common / "modules", *(s for s in sources if self.top in s.parents)]
+        return [*found, *map(Mount, paths)]
 
     def _furnish(self, room: Room) -> Cell:
         found = self._mounts(room)
@@ -219,7 +218,7 @@ class _Cell(Cell):
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
     ) -> tuple[Sequence[str], Mapping[str, str]]:
-        room, found = self.room, [*map(Mount, scripts(argv, self.room)), *self.mounts]
+        room, found = self.room, [*self.mounts]
         if room.git and (index := environment.get("GIT_INDEX_FILE")):
             found.append(Mount(Path(index).parent, "write"))
         words = [self.sandbox.program, *_ISOLATION]

@@ -29,6 +29,7 @@ from mesh.core import reflog
 from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.mounts import is_system
 
 #: Where a cell sees the clone's objects.
 _OBJECTS: Final = Path("/run/mesh/objects")
@@ -44,7 +45,7 @@ _SHARED_FILES: Final = ("info/exclude", "info/attributes", "shallow", "mesh/proj
 _SETTINGS: Final = re.compile(
     r"(?!core\.(worktree|bare|fsmonitor|sshcommand|askpass)|extensions\.(refstorage|worktreeconfig))"
     r"(core|extensions|user|init|branch|remote|submodule|filter|diff|merge|pull|rebase|apply)\..*"
-    r"|mesh\.(setup|checktimeout)"
+    r"|mesh\.(setup|checktimeout|previoushookspath)"
 )
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]*@")
 _LOOSE: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{38}|[0-9a-f]{62})")
@@ -62,6 +63,23 @@ def git_settings(folder: Path) -> list[tuple[str, str]]:
         for key, has_value, value in entries
         if _SETTINGS.fullmatch(key)
     ]
+
+
+def named_files(layout: Layout, settings: list[tuple[str, str]]) -> list[Path]:
+    """Return the hooks and the other files outside the worktree that git's *settings* name."""
+
+    def named(*keys: str) -> list[Path]:
+        paths = (Path(os.path.expanduser(value)) for key, value in settings if key in keys)  # noqa: PTH111
+        return [path for path in paths if path.is_absolute()]
+
+    folders = named("core.hookspath", "mesh.previoushookspath")
+    folders += [layout.common / "hooks"] if layout.is_linked else []
+    folders = [f for f in folders if layout.common in f.parents or not f.is_relative_to(layout.top)]
+    links = [hook.resolve() for folder in folders for hook in folder.glob("*") if hook.is_symlink()]
+    files = named("core.excludesfile", "core.attributesfile")
+    files += [Path.home() / ".config/git" / name for name in ("ignore", "attributes")]
+    outside = [path for path in (*links, *files) if not path.is_relative_to(layout.top)]
+    return [path for path in (*folders, *outside) if path.exists() and not is_system(path)]
 
 
 def config_text(settings: list[tuple[str, str]]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -77,6 +77,19 @@ def installations(search_path: str, home: Path) -> list[Path]:
     found -= {home / ".local/share", *(home / name for name in _SIBLINGS), home, *home.parents}
     kept = {path for path in found if os.path.exists(path) and not is_system(path)}  # noqa: PTH110
     return sorted(path for path in kept if kept.isdisjoint(path.parents))
+
+
+def scripts(words: Sequence[str], top: Path) -> tuple[Path, ...]:
+    """
+    Return the files that a command line names, such as its script.
+
+    Pass only what this machine's user has typed. The final command line also has text from the
+    mesh, such as a gate's command or a model's name, and from the agent.
+    """
+    named = (word for at, word in enumerate(words) if at < 2 or word.startswith("/"))
+    paths = [Path(os.path.abspath(word)) for word in named if os.path.isfile(word)]  # noqa: PTH100, PTH113
+    targets = [path.resolve() for path in paths if not path.is_relative_to(top)]
+    return tuple(path for path in dict.fromkeys(paths + targets) if not is_system(path))
 
 
 def _installation(folder: Path) -> list[Path]:

@@ -29,13 +29,14 @@ _PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 @frozen
 class Policy:
-    """What confined commands may use besides their folder; *login* is for the agent only."""
+    """What confined commands may use. Only a task's command gets *login* and *scripts*."""
 
     hosts: tuple[Host, ...] = ()
     variables: tuple[str, ...] = ()
     readable: tuple[Path, ...] = ()
     writable: tuple[Path, ...] = ()
     login: Login = field(factory=Login)
+    scripts: tuple[Path, ...] = ()
 
     @classmethod
     def read(cls, setting: Callable[[str], Sequence[str]], top: Path, login: Login) -> Policy:

@@ -17,7 +17,6 @@ from mesh.storage.home import Home
 from mesh.worker.confinement import Cell, Confinement, Seat
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.mounts import is_system
 from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.proxy import Proxy
 from mesh.worker.sandbox.relay import Relay
@@ -164,12 +163,3 @@ def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
 def subcommand(arguments: Sequence[str]) -> str:
     """Return the name of the git command that *arguments* run; empty if there is none."""
     return next((word for word in arguments if word[:1] != "-" and "=" not in word), "")
-
-
-def scripts(argv: Sequence[str], room: Room) -> list[Path]:
-    """Return the files outside the command's folder that *argv* names, such as its script."""
-    words = argv[:1] if room.git else argv
-    named = (Path(word) for word in words if word.startswith("/") and os.path.isfile(word))  # noqa: PTH113
-    outside = (path for path in named if not path.is_relative_to(room.top))
-    both = (file for path in outside for file in (path, path.resolve()))
-    return [file for file in both if not (file.is_relative_to(room.top) or is_system(file))]

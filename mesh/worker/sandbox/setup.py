@@ -6,6 +6,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from attrs import evolve
+
 from mesh.features.processes.bubblewrap import find_bubblewrap
 from mesh.storage.home import Home
 from mesh.worker.confinement import enforce
@@ -13,6 +15,7 @@ from mesh.worker.git.process import Git
 from mesh.worker.sandbox.bubblewrap import Bubblewrap
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import LOGINS, Login
+from mesh.worker.sandbox.mounts import scripts
 from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.wrapper import Wrapper
@@ -20,7 +23,13 @@ from mesh.worker.shell import Shell
 
 
 def open_sandbox(
-    home: Home, folder: Path, *, wrap: str | None, agent: str | None, variables: Sequence[str] = ()
+    home: Home,
+    folder: Path,
+    *,
+    wrap: str | None,
+    agent: str | None,
+    words: Sequence[str] = (),
+    variables: Sequence[str] = (),
 ) -> Sandbox:
     """Return the sandbox for commands in *folder*'s clone. Raises UsageError, Precondition."""
     git, layout = Git(folder), Layout.of(folder.resolve())
@@ -31,6 +40,7 @@ def open_sandbox(
 
     top = layout.top if layout else folder
     policy = Policy.read(setting, top, LOGINS.get(agent or "", Login()))
+    policy = evolve(policy, scripts=scripts(words, top))
     if wrap:
         return Wrapper(policy, home, top, wrap)
     return Bubblewrap(policy, home, top, find_bubblewrap())

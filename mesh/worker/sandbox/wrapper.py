@@ -13,7 +13,8 @@ from mesh.core.errors import Precondition
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import mounts
-from mesh.worker.sandbox.sandbox import Room, Sandbox, scripts
+from mesh.worker.sandbox.git_view import git_settings, named_files
+from mesh.worker.sandbox.sandbox import Room, Sandbox
 
 #: What the tool itself may need. These are not listed as variables for the command.
 _TOOL_VARIABLES: Final = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_RUNTIME_DIR")
@@ -38,11 +39,13 @@ class Wrapper(Sandbox):
             *mounts.installations(os.environ.get("PATH", ""), Path.home()),
             *self.policy.readable,
         ]
+        read += self.policy.scripts if room.seat else ()
         read = [path for path in read if not path.is_relative_to(room.top)]
         write = [room.top, room.cache(), room.files / "mesh", *self.policy.writable]
         if layout is not None:
             read += [layout.common] if layout.is_linked else []
             read += [*layout.borrowed_objects(), *layout.protected()]
+            read += named_files(layout, git_settings(layout.top))
             write += layout.for_commits()
         if room.seat is not None:
             read += filter(Path.exists, map(login.source, login.settings))
@@ -89,7 +92,6 @@ class _Cell(Cell):
         passed = self.sandbox.environment(room, environment)
         # Sorted, a folder precedes what is inside it, which is the order for mounting them.
         modes = {
-            **dict.fromkeys(map(str, scripts(argv, room)), "ro"),
             **dict.fromkeys(paths["write"], "rw"),
             **dict.fromkeys(paths["read"], "ro"),
         }

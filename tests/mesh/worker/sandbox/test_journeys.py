@@ -187,4 +187,4 @@ def test_planner_implementer_and_reviewer_are_confined(site):
         site.work(*options, *more, "--", str(agent)) for more in (["--land=main"], ["--checks"])
     ]
     runs.append(site.machine.run("land", "main", "--sandbox", cwd=site.clone))
-    assert site.machine.ok("show", goal)["stage"] == "done", [r.stdout + r.stderr for r in runs]
+    assert "✓ landed" in runs[-1].stdout, [run.stdout + run.stderr for run in runs]

@@ -168,3 +168,10 @@ def test_a_wrong_setting_is_named(site, setting):
     with pytest.raises(UsageError, match=setting.split()[0]) as caught:
         site.confine()
     assert "secret" not in caught.value.message
+
+
+def test_naming_a_file_in_a_command_does_not_show_it(site):
+    # A gate's command and a model's name come from the mesh.
+    (site.home / "private").write_text("secret")
+    result = site.confine().run(("cat", str(site.home / "private")), site.clone)
+    assert result.has_failed and "secret" not in result.output
