@@ -1,9 +1,9 @@
 """
-Authorization without a server: keys, signed log entries, grant chains and validation.
+Authorization without a server: keys, signed entries, grant chains and validation.
 
 Every write is an *entry* in its author's hash-chained log (`entry`). An author has two logs, called
 *lanes* (`lane`): the authority lane holds grants, pins and revocations, and the data lane holds
-operations on Worknodes (`ops`, `data_body`).
+operations on items (`ops`, `data_body`).
 
 An entry cites a *grant*, its *leaf*. The grant cites its own parent, and so on up to a root key
 named in the mesh's first entry, the *genesis*. Each link of this chain can only narrow what its
@@ -18,8 +18,17 @@ valid can become invalid later:
   selects one.
 - A *rotation* (`rotation`) replaces the root keys with the recovery key.
 
+An *adoption* (`adoptions`) does the opposite: a member with authority over an author vouches for
+entries whose grant was revoked, expired or missing, and they are checked against the adopter's
+grant instead. An entry written without a valid grant is *dead*, and a data lane *ends* after too
+many dead entries (`lane_ends`).
+
 An entry's *rank* is the length of its grant chain. Cuts and pins affect only entries of a higher
 rank, so validation has no circular dependencies.
+
+An exclusive task's voters sign each claim (`permit`) and each handover to new voters
+(`succession`). A *seat* is one such group of voters, and a *lot* is the id that ties its signatures
+to the task.
 
 `Keyring` issues, attenuates, verifies and revokes grants in programs that run no node.
 

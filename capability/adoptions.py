@@ -24,12 +24,7 @@ __all__ = ["AdoptedRange", "Adoptions"]
 
 @frozen(eq=False)
 class AdoptedRange:
-    """
-    A range of an author's log entries that another member has re-authorized ("adopted").
-
-    The entries were invalid because their author's grant was revoked, expired or missing. They are
-    now checked against the adopting member's permissions instead.
-    """
+    """A range of an author's entries that another member has adopted to make them valid."""
 
     by: AuthorityEntry
     first: int
@@ -38,23 +33,14 @@ class AdoptedRange:
 
     @property
     def authority(self) -> Authority:
-        """
-        The permissions of the member that vouched for these otherwise unauthorized entries.
-
-        The entries are validated against these permissions instead of their author's.
-        """
+        """The adopter's authority, against which the range is validated."""
         assert self.by.under is not None, "a valid entry has an authority"
         return self.by.under
 
 
 @define(eq=False)
 class Adoptions:
-    """
-    An index of adoptions, by the author whose log entries they re-authorize.
-
-    An adoption is a signed record in which a member vouches for another author's unauthorized (for
-    example, revoked) entries. They are then valid under that member's grant.
-    """
+    """The index of adoptions, by the author of the adopted entries."""
 
     links: Links
     _rows: dict[NodeKey, list[AdoptedRange]] = field(factory=dict)
@@ -68,23 +54,14 @@ class Adoptions:
         return bool(self._rows)
 
     def add(self, act: AuthorityEntry) -> None:
-        """
-        Index a record in which a member vouches for another author's unauthorized log entries.
-
-        The record is indexed whether or not its own signer was authorized to write it.
-        """
+        """Add an adoption entry to the index, whether or not it is valid."""
         for row in act.adopt.ranges if act.adopt is not None else ():
             adopted = AdoptedRange(act, row.first_seq, row.last_seq, row.tip)
             self._rows.setdefault(row.author, []).append(adopted)
             self._tips.add(row.tip)
 
     def on_change(self, act: AuthorityEntry) -> None:
-        """
-        Drop the cached adoptions that depend on the log entry *act*, whose validity changed.
-
-        In an adoption, a member vouches for another author's unauthorized (for example, revoked)
-        entries. *act* matters if it is such a record, or a grant to that author.
-        """
+        """Invalidate cached ranges after an adoption, or a grant that enables one, has changed."""
         if act.adopt is not None:
             for row in act.adopt.ranges:
                 self.invalidate(row.author)
@@ -92,26 +69,17 @@ class Adoptions:
             self.invalidate(act.grant.audience)
 
     def invalidate(self, author: NodeKey) -> None:
-        """Drop the cache of which of *author*'s unauthorized entries other members vouch for."""
+        """Invalidate the cached ranges of *author*."""
         if author in self._rows:
             self._binding.pop(author, None)
             self.changed.add(author)
 
     def is_tip(self, entry_id: bytes) -> bool:
-        """
-        Whether this is the last in a range of log entries that some member vouches for.
-
-        Vouching (adoption) makes entries valid again after their author's grant was revoked.
-        """
+        """Whether this entry is the last of some adopted range."""
         return entry_id in self._tips
 
     def of(self, author: NodeKey) -> list[AdoptedRange]:
-        """
-        Return the ranges of *author*'s log that a member with authority over it vouches for.
-
-        Entries in them are valid under that member's grant, even if the author's own was revoked.
-        Cost: O(ranges), then cached.
-        """
+        """Return the validly adopted ranges of an author's log. Cost: O(ranges), then cached."""
         if author not in self._rows:
             return []
         ranges = self._binding.get(author)
@@ -129,28 +97,15 @@ class Adoptions:
         return ranges
 
     def covering(self, author: NodeKey, seq: int) -> Iterator[AdoptedRange]:
-        """
-        Yield the ranges of *author*'s log that contain *seq* and that another member vouches for.
-
-        Such (adopted) entries are valid even if their author's grant was revoked.
-        """
+        """Yield the validly adopted ranges that contain entry *seq* of the author's data log."""
         return (row for row in self.of(author) if row.first <= seq <= row.last)
 
     def span(self, author: NodeKey) -> tuple[int, int]:
-        """
-        Return the positions in *author*'s log that enclose all adoptions, valid or not.
-
-        Members vouch for (adopt) entries to keep them valid although their author's grant was
-        revoked. The first position is exclusive and the second is inclusive.
-        """
+        """Return the seq before the first and the last seq in any adoption, valid or not."""
         rows = self._rows[author]
         return min(row.first for row in rows) - 1, max(row.last for row in rows)
 
     def take_changed(self) -> set[NodeKey]:
-        """
-        Return the authors whose adopted log entries may have changed since the last call.
-
-        An entry is adopted when another member vouches for it, which overrides a revocation.
-        """
+        """Return the authors whose adopted ranges may have changed since the last call."""
         changed, self.changed = self.changed, set()
         return changed

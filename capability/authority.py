@@ -70,18 +70,18 @@ class Authority:
 
     @property
     def rank(self) -> int:
-        """The number of grants in this delegation chain; 0 for a root key."""
+        """The number of grants in this grant chain; 0 for a root key."""
         return len(self.chain)
 
     def denies(self, *, op_code: int, field: str | None, session: bytes, seq: int) -> Reason | None:
         """
-        Return the grant condition (caveat) that forbids a write, or None. Cost: O(caveats).
+        Return the caveat that forbids a write, or None. Cost: O(caveats).
 
         Args:
-            op_code: The type of the write operation.
+            op_code: The operation's type.
             field: The name of the field or event that it writes, if any.
             session: The id of the agent that writes; empty for the node itself.
-            seq: The position of the write's entry in its author's data log.
+            seq: The entry's position in its data lane.
         """
         if self.denied is not None:
             return self.denied
@@ -98,18 +98,14 @@ class Authority:
         return None
 
     def bars_authority_entries(self) -> Reason | None:
-        """
-        Return why this grant cannot be used to issue or revoke other grants, or None.
-
-        It cannot if it is limited to one agent session, or has a caveat that is not understood.
-        """
+        """Return the condition, if any, that forbids issuing or revoking under this grant."""
         if self.denied is None and any(key == CAVEAT_SESSION for key, _ in self.caveats):
             return Reason.CAVEAT_SESSION
         return self.denied
 
 
 def _is_well_formed(key: int, value: Value) -> bool:
-    """Whether a grant's condition (caveat) is of a known type and has a well-formed value."""
+    """Whether a caveat is of a known type and has a well-formed value."""
     if key in _NUMBERS:
         return type(value) is int and value >= 0
     if key == CAVEAT_SESSION:
@@ -129,7 +125,7 @@ def _satisfies(key: int, value: Value, actual: Value) -> bool:
 
 
 def root_authority(mesh_id: bytes, *, depth_max: int = CHAIN_DEPTH_MAX) -> Authority:
-    """Return the permissions of a network's root key: everything, on all items, with no expiry."""
+    """Return the authority of a root key: everything, on all items, with no expiry."""
     return Authority(
         leaf=b"",
         audience=NodeKey(b""),
@@ -181,8 +177,8 @@ def widens(parent: Authority, child: Grant, header: Header) -> Reason | None:
     """
     Return why the grant *child* allows more than its *parent*, or None if it does not.
 
-    *header* belongs to the log entry that issued *child*. The caller must check that the issuer is
-    the key to which the parent was granted.
+    *header* belongs to the entry that issued *child*. The caller must check that the issuer is the
+    key to which the parent was granted.
     """
     if not parent.perms & DELEGATE:
         return Reason.NO_DELEGATE

@@ -1,5 +1,5 @@
 """
-Encoding of the log entries that found a mesh, grant permissions and confirm log heads.
+The bodies of genesis, grant and pin entries.
 
 Each `decode_x` takes the body's bytes and raises only FormError. Each `encode` raises the same
 error for a value that could not be decoded again. Rows and pairs are strictly ascending, so every
@@ -82,10 +82,10 @@ Tip: TypeAlias = tuple[int, bytes]
 @frozen
 class Genesis:
     """
-    The first signed log entry of a network (mesh). Its hash is the network's id.
+    The first entry of a mesh; its id is the mesh id.
 
-    Acting with root permissions needs the signatures of `m` of the keys in `roots`. `next_roots`
-    and `recovery` are hashes of keys that are kept offline, or zero if there are none.
+    An entry of rank 0 needs the signatures of `m` of the `roots`. `next_roots` and `recovery` are
+    commitments to keys that are kept offline, or zero if there are none.
     """
 
     name: str
@@ -99,7 +99,7 @@ class Genesis:
     limits: tuple[tuple[int, int], ...]
 
     def encode(self) -> bytes:
-        """Serialize the network's founding record. Raises FormError if a field is out of range."""
+        """Return the canonical body. Raises FormError if a field is out of range."""
         value = (
             GENESIS_FORMAT,
             self.name,
@@ -116,13 +116,13 @@ class Genesis:
         return encode_body(value, "genesis")
 
     def is_root(self, key: NodeKey) -> bool:
-        """Whether *key* is one of the network's root keys or its offline recovery key."""
+        """Whether *key* is a root key or the recovery key."""
         if key in self.roots:
             return True
         return self.recovery != ZERO_ID and digest(DOMAIN_RECOVERY, key) == self.recovery
 
     def limit(self, key: int, default: int) -> int:
-        """Return the value that the network's founding record sets for a limit, or *default*."""
+        """Return the value that the genesis sets for a limit, or *default*."""
         return next((value for known, value in self.limits if known == key), default)
 
 
@@ -151,7 +151,7 @@ def _genesis(value: tuple[Value, ...]) -> Genesis:
 
 
 def decode_genesis(body: bytes) -> Genesis:
-    """Decode the body of a network's first log entry, which names its root keys."""
+    """Decode the body of a genesis."""
     return _genesis(decode_body(body, 10, "genesis"))
 
 
@@ -167,14 +167,11 @@ def read_roots(value: Value, m: Value, what: str) -> tuple[NodeKey, ...]:
 @frozen
 class Scope:
     """
-    One subtree that a grant applies to: the tree item *id* and everything created under it.
+    One subtree that a grant covers: the item *id* and everything created under it.
 
-    An item's id hashes its parent's id, a key that is unique among its siblings, and the key's
-    class (private to one author, or shared). *steps* lists the (class, key) pairs that lead down to
-    *id* from subtree number *parent_scope* of the parent grant.
-
-    Containment can thus be checked without reading the tree. A root key has one subtree, number 0:
-    the whole tree.
+    *steps* are the (key class, key) pairs that lead down to *id* from scope number *parent_scope*
+    of the parent grant, so containment can be checked without reading the tree. A root key has one
+    scope, number 0: the whole tree.
     """
 
     parent_scope: int
@@ -182,24 +179,14 @@ class Scope:
     id: WorknodeId
 
     def reached_from(self, start: WorknodeId) -> bool:
-        """
-        Whether the tree item that this grant scope covers is *start*, or was created below it.
-
-        An item's id is a hash of its parent's id, so hashing *start* with each recorded step of the
-        path down must give the scope's `id`.
-        """
+        """Whether following the creation keys in *steps* leads from *start* down to *id*."""
         current = start
         for key_class, key in self.steps:
             current = worknode_id(current, key_class, key)
         return current == self.id
 
     def value(self) -> tuple[Value, ...]:
-        """
-        Serialize this scope, the subtree of items to which a grant applies.
-
-        The result has three parts: the index of the parent grant's scope that contains it, the path
-        down from there as one (key class, key) pair per item, and the id of its top item.
-        """
+        """The wire form: [parent_scope, [[class, key]…], id]."""
         return (self.parent_scope, self.steps, self.id)
 
 
@@ -222,11 +209,10 @@ def _scope(value: Value) -> Scope:
 @frozen
 class Grant:
     """
-    A signed permission: the part of its own access that an issuer delegates to *audience*.
+    The part of its own authority that an issuer delegates to *audience*.
 
-    *scopes* are the subtrees it applies to, strictly ascending by id. The parent grant is the one
-    cited in the log entry's header. *caveats* are extra conditions: a write must meet all of them,
-    and an unknown one forbids it.
+    *scopes* are strictly ascending by id. The parent grant is the entry's leaf. A write must meet
+    all *caveats*, and an unknown one forbids it.
     """
 
     audience: NodeKey
@@ -256,7 +242,7 @@ class Grant:
         return encode_body(value, "grant")
 
     def caveat(self, key: int) -> Value:
-        """Return the value of one of this grant's conditions (caveats), or None if it is absent."""
+        """Return the value of a caveat, or None if it is absent."""
         return next((value for known, value in self.caveats if known == key), None)
 
 
@@ -285,18 +271,16 @@ def _grant(value: tuple[Value, ...]) -> Grant:
 
 
 def decode_grant(body: bytes) -> Grant:
-    """Decode a grant from a log entry's body, preserving unknown conditions and permission bits."""
+    """Decode a grant's body, preserving unknown caveats and permission bits."""
     return _grant(decode_body(body, 9, "grant"))
 
 
 @frozen
 class PinRow:
     """
-    The latest entries of one author, as listed in a revocation or another signed record.
+    The last entries of one author's two lanes, as a pin or a cut lists them.
 
-    Each author has two logs: *auth* refers to its grants and revocations, and *data* to its changes
-    to items. In a revocation, later entries are invalid, and None means that all are. In a record
-    that only states what its signer has seen (`Pin`), None states nothing.
+    In a cut, later entries are invalid, and None means that all are. In a pin, None states nothing.
     """
 
     author: NodeKey
@@ -304,21 +288,12 @@ class PinRow:
     data: Tip | None
 
     def value(self) -> tuple[Value, ...]:
-        """
-        Serialize as [author's key, its last permission change, its last data write].
-
-        The two are kept in separate logs. Each is given as (position, entry id), or None.
-        """
+        """The wire form: [author, auth, data]."""
         return (self.author, self.auth, self.data)
 
 
 def read_rows(value: Value, what: str) -> tuple[PinRow, ...]:
-    """
-    Decode a list of authors, each with the position and id of its latest log entries.
-
-    A revocation, for example, uses it to mark the last entries that stay valid. Raises FormError
-    unless the list is strictly ascending by author.
-    """
+    """Decode the log heads listed in a pin or revocation, strictly ascending by author."""
     rows = tuple(_row(row, what) for row in array(value, f"{what} rows", most=PIN_ROWS_MAX))
     ascending((row.author for row in rows), f"{what} rows")
     return rows
@@ -341,21 +316,16 @@ def _tip(value: Value, what: str) -> Tip | None:
 @frozen
 class Pin:
     """
-    A member's signed list of the latest entries that it has seen in other authors' logs.
+    A confirmation of the tips of other authors' lanes, which selects a branch if one forks.
 
-    If one of those authors signs two conflicting histories, the list can select the valid one,
-    provided that the member has authority over that author.
+    It does so only if its author has authority over the lane's.
     """
 
     rows: tuple[PinRow, ...]
     flags: int
 
     def encode(self) -> bytes:
-        """
-        Serialize this list of the latest entries that its signer saw in other authors' logs.
-
-        Raises FormError if the list is unsorted or malformed.
-        """
+        """Return the canonical body. Raises FormError if a row is out of order or range."""
         value = (tuple(row.value() for row in self.rows), self.flags)
         _pin(value)
         return encode_body(value, "pin")

@@ -12,20 +12,16 @@ __all__ = ["NOTHING", "Change"]
 @frozen
 class Change:
     """
-    Which log entries need their authorization rechecked after a new entry was stored.
+    Which entries need revalidation after an entry or a proof of a fork was stored.
 
-    Each author has one log of permission changes and one of data writes. A log forks if its author
-    signs conflicting entries, and storing proof of that also gives a `Change`. A data log stops
-    accepting entries after too many unauthorized ones.
-
-    All fields are sorted. The new entry, and the fact that its own log grew, are not listed.
+    All fields are sorted. The new entry, and the fact that its own lane grew, are not listed.
 
     - `leaves`: ids of grants; revalidate every entry written under one.
-    - `lanes`: forked logs; recompute their last valid entry, and revalidate from `fork_seq` on.
-    - `ended`: data logs whose last accepted position moved. The matching pair in `between` gives
-      the affected positions, excluding the first and including the second.
+    - `lanes`: forked lanes; recompute their last valid entry, and revalidate from `fork_seq` on.
+    - `ended`: data lanes whose end moved. The matching pair in `between` gives the affected seqs,
+      excluding the first and including the second.
     - `introduced`, `dropped`: authors whose entries are now accepted, or no longer accepted.
-    - `forked`: logs for which a fork, or an earlier one, has just been proved.
+    - `forked`: lanes for which a fork, or an earlier one, has just been proved.
     """
 
     leaves: tuple[bytes, ...] = ()

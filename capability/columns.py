@@ -26,11 +26,10 @@ _SCALARS: Final = frozenset({type(None), bool, int, str, bytes})
 @frozen
 class Registers:
     """
-    A log entry's last-writer-wins field writes, stored as parallel columns for speed.
+    Register writes as columns of table indexes and values.
 
-    Operation indexes[i] writes values[i] to the field (spaces[i], names[i]) of the item nodes[i].
-    Names and items are indexes into the entry's lookup tables. *are_all* is true if the entry has
-    no other operations.
+    Op indexes[i] writes values[i] to field (spaces[i], names[i]) of nodes[i]. *are_all* is true if
+    the body has no other ops.
     """
 
     are_all: bool
@@ -51,12 +50,12 @@ def _within(column: tuple[Value, ...], most: int) -> bool:
 
 def registers(ops: tuple[Value, ...], *, nodes: int, names: int) -> Registers | None:
     """
-    Validate a log entry's simple last-writer-wins field writes, and return them as columns.
+    Validate an entry's simple register writes, and return them as columns.
 
     Args:
         ops: The entry's unvalidated operations.
-        nodes: Length of the entry's lookup table of item ids.
-        names: Length of its lookup table of field names.
+        nodes: Length of the entry's table of item ids.
+        names: Length of its table of field names.
 
     Returns:
         None if there are no such writes or one is malformed. If `are_all` is set, every part of

@@ -36,7 +36,7 @@ def may_cut(by: Authority, target: Authority) -> bool:
 
 @define(eq=False)
 class Cuts:
-    """An index of revocations, by the permission grant that each revokes."""
+    """An index of revocations, by the grant that each revokes."""
 
     links: Links
     #: Grants whose binding cuts changed since the last call of `take_changed`.
@@ -107,7 +107,7 @@ class Cuts:
                 yield author
 
     def is_beyond(self, authority: Authority, seq: int) -> bool:
-        """Whether position *seq* of the grantee's data log is past what a revocation left valid."""
+        """Whether *seq* of the audience's data lane is past what a cut left valid."""
         if not (cuts := self.of(authority)):
             return False
         last = self._last.get(authority.leaf)
@@ -117,5 +117,5 @@ class Cuts:
         return seq > last
 
     def binds(self, act: AuthorityEntry) -> bool:
-        """Whether this log entry is a revocation that is currently in force."""
+        """Whether this entry is a revocation that is currently in force."""
         return act.cut is not None and act.id in self._binding.get(act.cut.target, {})

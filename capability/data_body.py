@@ -1,5 +1,5 @@
 """
-The body of a data entry: tables of references, Worknodes and names, and the ops.
+The body of a data entry: tables of references, items and names, and the ops.
 
 `decode_data` validates the tables. `parse_op` validates each op separately, so a malformed op, or
 one from a later version, is stored without effect and does not invalidate the others.
@@ -72,12 +72,11 @@ _Id = TypeVar("_Id", bound=bytes)
 @frozen
 class Data:
     """
-    The payload of a log entry that changes tree items: lookup tables and unparsed operations.
+    The body of a data entry: its tables and unparsed *ops*.
 
-    *refs* lists ids of other log entries. The first *nheads* are the latest entries that the author
-    had seen, and only establish causal order. *session* identifies the writing agent, and is empty
-    for the node itself. *frontier* is empty, or a hash of how much of each log the author had when
-    it signed.
+    The first *nheads* of *refs* are heads that the author had seen, and only establish causal
+    order. *session* is empty for the node itself. *frontier* is empty, or the author's frontier
+    root when it signed.
     """
 
     session: bytes
@@ -102,13 +101,10 @@ class Data:
 
 def decode_data(body: bytes) -> Data:
     """
-    Decode the payload of a log entry that changes items, leaving its operations unparsed.
-
-    Cost: one msgpack decode.
+    Decode a data entry's body without parsing its operations. Cost: one msgpack decode.
 
     Raises:
-        FormError: The encoding is not canonical or a lookup table is invalid. The entry then has
-            no effect.
+        FormError: The body is not canonical or a table is invalid. The entry has no effect.
     """
     try:
         value = unpack(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
@@ -132,7 +128,7 @@ def _columns(value: Value) -> Registers | None:
 
 
 def encode_data(data: Data) -> bytes:
-    """Serialize a log entry's operations and lookup tables. Raises FormError if over a limit."""
+    """Return the canonical body. Raises FormError if it is over a limit."""
     value = (
         data.session,
         data.refs,
@@ -187,12 +183,11 @@ def _names(value: Value) -> tuple[str, ...]:
 
 def parse_op(data: Data, index: int) -> Op | None:
     """
-    Return a log entry's operation number *index*, or None if it is malformed or too new.
+    Return op number *index* of *data*, or None if it is malformed or from a later version.
 
-    Checks everything that needs no other entry: operation codes, table indexes, limits, values,
-    references to operations of the same entry, and that a created item's id is the hash of its
-    parent and key. The caller, which has the entry's header, must check that `age` and references
-    to the author's earlier entries point to the past.
+    Checks everything that needs no other entry: codes, tables, limits, values, dots within this
+    entry, and that a created item's id is the hash of its origin. The caller, which has the header,
+    must check that `age` and negative dots refer to the past.
     """
     if data.parsed is not None:
         return data.parsed[index]
@@ -218,7 +213,7 @@ def parse_op(data: Data, index: int) -> Op | None:
 
 
 def parsed(data: Data) -> Data:
-    """Return a log entry's payload with its operations parsed: faster to reread, 3× the memory."""
+    """Return *data* with its operations parsed: faster to reread, 3× the memory."""
     return evolve(data, parsed=tuple(parse_op(data, index) for index in range(len(data.ops))))
 
 
@@ -362,10 +357,9 @@ def build_data(
     frontier: bytes = b"",
 ) -> Data:
     """
-    Build the payload of a log entry from the operations *listed*: the inverse of `parse_op`.
+    Build the body that contains the ops *listed*, in order: the inverse of `parse_op`.
 
-    The lookup tables of item ids and names are sorted. References to other operations must already
-    be indexes into *refs*, in ascending order.
+    The tables of nodes and names are sorted. Dots must already index *refs*, in ascending order.
     """
     listed = tuple(listed)
     nodes = tuple(sorted({op.node for op in listed}))

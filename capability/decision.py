@@ -40,10 +40,9 @@ _CHECKED_MAX: Final = 4_096
 @frozen
 class Decision:
     """
-    A value for a tree item's field, signed by a majority of the nodes in a Raft group.
+    The voters' signed decision that sets an item's field to *value*.
 
-    Fields that must not be overwritten concurrently are set this way. *index* is the decision's
-    position in the group's log.
+    *index* is its position in their Raft log.
     """
 
     ns: int
@@ -53,22 +52,14 @@ class Decision:
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """
-        Serialize a field value with the signatures of the Raft majority that agreed on it.
-
-        The result is stored on the tree item, so that any node can verify it.
-        """
+        """Return the bytes stored in the item's set of decisions."""
         return encode_body(
             (self.ns, self.name, self.value, self.index, self.signatures), "decision"
         )
 
     @classmethod
     def decode(cls, data: bytes) -> Decision:
-        """
-        Deserialize a field value with the signatures of the Raft majority that agreed on it.
-
-        Fields that must not be overwritten concurrently are set this way. Raises FormError.
-        """
+        """Decode the output of `encode`. Raises FormError."""
         ns, name, value, index, pairs = decode_body(data, 5, "decision")
         check_value(value)
         return cls(
@@ -82,29 +73,22 @@ class Decision:
 
 def register_id(lot: bytes, node: WorknodeId, ns: int, name: str) -> bytes:
     """
-    Return the key under which a Raft group stores a strongly consistent field of a tree item.
+    Return the id of an item's field within the group of voters whose id is *lot*.
 
-    *lot* is the group's random id. It is hashed with the item and the field, so that signatures
-    made for another group, item or field cannot be reused.
+    It hashes all three, so that signatures for another group, item or field cannot be reused.
     """
     return digest(DOMAIN_REGISTER, lot + node + bytes((ns,)) + name.encode(), WORKNODE_BYTES)
 
 
 def statement(register: bytes, index: int, value: bytes) -> bytes:
-    """
-    Return the bytes that a Raft group's nodes sign to certify that a field was set to *value*.
-
-    *register* identifies the field, and *index* is the decision's position in the consensus log.
-    """
+    """Return the bytes that voters sign: decision *index* sets *register* to *value*."""
     return DOMAIN_DECISION + register + index.to_bytes(8, "big") + value
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def verify_decision(voters: bytes, node: WorknodeId, data: bytes) -> Decision | None:
     """
-    Decode a field value agreed by consensus; None unless a majority of *voters* signed it.
-
-    The signatures must be for the tree item *node*.
+    Decode *data* if a majority of *voters* signed it for *node*; else return None.
 
     Never raises. Cost: 55 µs per signature, then cached.
     """

@@ -53,12 +53,7 @@ KIND_FIRST_DATA: Final = 16
 
 @frozen
 class Header:
-    """
-    The signed part of a log entry: its author, position, timestamp, type and body hash.
-
-    `leaf` is the id of the permission grant that authorizes the entry. It is empty if the author is
-    one of the network's founding (root) keys, which need no grant.
-    """
+    """The signed part of an entry. `leaf` is the cited grant's id, or empty for a root key."""
 
     author: NodeKey
     lane: int
@@ -71,7 +66,7 @@ class Header:
     body_hash: bytes
 
     def encode(self) -> bytes:
-        """Serialize the log entry's header to the canonical bytes that are hashed and signed."""
+        """Return the canonical bytes that are hashed and signed."""
         return encode(
             (
                 FORMAT_VERSION,
@@ -90,7 +85,7 @@ class Header:
 
 @frozen
 class SignedHeader:
-    """A log entry's header and signature, which prove without the body that it was written."""
+    """An entry's header and signature, which prove without the body that it was written."""
 
     id: bytes
     header: Header
@@ -98,17 +93,13 @@ class SignedHeader:
     signature: bytes
 
     def value(self) -> tuple[bytes, bytes]:
-        """Return the log entry's header as it is sent to peers: [header bytes, signature]."""
+        """The wire form: [header, sig]."""
         return (self.header_bytes, self.signature)
 
 
 @frozen
 class Entry:
-    """
-    One signed record of an author's hash-chained log: header, signature and body.
-
-    It keeps the original signed bytes, so they are never re-encoded.
-    """
+    """A complete entry. It keeps the signed bytes, so they are never re-encoded."""
 
     id: bytes
     header: Header
@@ -121,17 +112,16 @@ class Entry:
         return SignedHeader(self.id, self.header, self.header_bytes, self.signature)
 
     def encode(self) -> bytes:
-        """Serialize the log entry for storage or sending, as [header, signature, body]."""
+        """The wire form: [header, sig, body]."""
         return encode_bytes(self.header_bytes, self.signature, self.body)
 
 
 def decode_header(data: bytes) -> Header:
     """
-    Decode a log entry's header and run every check that needs no other data.
+    Decode a header and run every check that needs no other data.
 
     Raises:
-        FormError: The encoding is not canonical, a field is invalid, or the entry's type does not
-            belong in the log (permissions or data) that it names.
+        FormError: It is not canonical, a field is invalid, or its kind is in the wrong lane.
     """
     try:
         value = decode(data, size_max=HEADER_BYTES_MAX, depth_max=1)
@@ -191,12 +181,12 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
 
 def decode_entry(data: bytes) -> Entry:
     """
-    Decode a signed log entry and check its format, sizes and body hash.
+    Decode a signed entry and check its format, sizes and body hash.
 
     The signature is the most expensive check and is left to `verify_entry`.
 
     Raises:
-        FormError: The bytes are not a log entry. The caller should disconnect the sender.
+        FormError: The bytes are not an entry. The caller should disconnect the sender.
     """
     header_bytes, signature, body = _split(data)
     header = decode_header(header_bytes)
@@ -206,7 +196,7 @@ def decode_entry(data: bytes) -> Entry:
 
 
 def decode_signed_header(value: Value) -> SignedHeader:
-    """Decode a log entry's [header, signature] pair without verifying it. Raises FormError."""
+    """Decode an entry's [header, signature] pair without verifying it. Raises FormError."""
     first, second = record(value, 2, "signed header")
     header_bytes = binary(first, "signed header: header", most=HEADER_BYTES_MAX)
     signature = fixed(second, SIGNATURE_BYTES, "signed header: signature")
@@ -215,21 +205,16 @@ def decode_signed_header(value: Value) -> SignedHeader:
 
 
 def signing_mesh(header: Header, mesh_id: bytes) -> bytes:
-    """
-    Return the network (mesh) id to include in a log entry's signature.
-
-    It is zero for the network's first entry, because the id is that entry's own hash.
-    """
+    """Return the mesh id that the signature covers; a genesis cannot cover its own hash."""
     return ZERO_ID if header.kind == KIND_GENESIS else mesh_id
 
 
 def verify_entry(entry: Entry | SignedHeader, mesh_id: bytes, *, by: Verify = verify) -> None:
     """
-    Raise SignatureRefused unless the log entry's author signed it for the network *mesh_id*.
+    Raise SignatureRefused unless the author signed this header for this mesh.
 
-    A network's first entry (genesis) is accepted only if its hash is *mesh_id*. Its signature
-    covers no network id, so without this check a key that founded two networks would appear to have
-    signed two conflicting first entries in each. Cost: 55 µs.
+    A genesis is accepted only in the mesh with its id. Its signature covers no mesh id, so without
+    this check a key that founded two meshes would appear to have forked in both. Cost: 55 µs.
     """
     if entry.header.kind == KIND_GENESIS and entry.id != mesh_id:
         raise SignatureRefused(
@@ -255,12 +240,7 @@ def make_entry(
     leaf: bytes,
     body: bytes,
 ) -> Entry:
-    """
-    Build and sign a new entry of the signer's hash-chained log.
-
-    The caller supplies the next position *seq*, the previous entry's id *prev*, and a new timestamp
-    *hlc*.
-    """
+    """Sign a new entry. The caller must supply the right *seq* and *prev* and a fresh *hlc*."""
     header = Header(signer.public, lane, seq, prev, hlc, kind, leaf, len(body), body_hash(body))
     header_bytes = header.encode()
     decode_header(header_bytes)

@@ -2,7 +2,7 @@
 
 
 class CapabilityError(Exception):
-    """Base class of errors about keys, signed log entries, grants and invitation tickets."""
+    """Base class of this package's exceptions."""
 
 
 class FormError(CapabilityError):
@@ -14,7 +14,7 @@ class SignatureRefused(CapabilityError):
 
 
 class TicketError(CapabilityError):
-    """An invitation ticket is mistyped, truncated, of another version, or has invalid grants."""
+    """A ticket is mistyped, truncated, of another version, or has invalid grants."""
 
 
 class GrantRefused(CapabilityError):

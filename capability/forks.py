@@ -1,5 +1,5 @@
 """
-Fork resolution: how confirmations of a log's head (pins) select one of its branches.
+Fork resolution: how pins select one branch of a forked lane.
 
 A pin is *effective* on an entry if the pin is valid, has a lower rank, and its author issued a link
 of the entry's chain or holds REVOKE over its scopes.
@@ -51,12 +51,7 @@ __all__ = [
 
 @frozen(eq=False)
 class Statement:
-    """
-    A member's signed statement that it saw entry *tip* at position *seq* of an author's log.
-
-    If the author signs conflicting histories, such statements decide which one is valid. *pin* is
-    the member's own log entry that contains the statement.
-    """
+    """One pin's confirmation that a lane has the entry *tip* at *seq*."""
 
     pin: AuthorityEntry
     seq: int
@@ -64,11 +59,7 @@ class Statement:
 
 
 class Pins:
-    """
-    An index of pins: records in which a member signs the latest entry it saw in another's log.
-
-    If that log forks into conflicting histories, its pins decide which one is valid.
-    """
+    """The index of pins, by the lanes that they confirm."""
 
     __slots__ = ("_rows", "_tips")
 
@@ -78,30 +69,18 @@ class Pins:
         self._tips: dict[bytes, list[AuthorityEntry]] = {}
 
     def add(self, act: AuthorityEntry) -> None:
-        """
-        Index *act*, a member's signed list of the latest entries it saw in other authors' logs.
-
-        Such a list decides which history is valid if one of those logs forks. Cost: O(its length).
-        """
+        """Index the tips that a pin confirms. Cost: O(tips)."""
         for key, seq, tip in lanes_named(act.pin):
             statements = self._rows.setdefault(key, {}).setdefault(act.header.author, [])
             statements.append(Statement(act, seq, tip))
             self._tips.setdefault(tip, []).append(act)
 
     def naming(self, entry_id: bytes) -> Sequence[AuthorityEntry]:
-        """
-        Return the records in which members signed that this was the latest entry they saw.
-
-        Records whose signers were not authorized are included.
-        """
+        """Return the pins, valid or not, that confirm this entry as the head of its log."""
         return self._tips.get(entry_id, ())
 
     def of(self, key: LaneKey) -> Iterable[Statement]:
-        """
-        Return members' signed statements of which entry they saw last in the log *key*.
-
-        They decide which history is valid if the log forks. Unauthorized ones are included.
-        """
+        """Return all confirmations of a lane's tip, valid or not."""
         return chain.from_iterable(self._rows.get(key, {}).values())
 
     def by(self, author: NodeKey, key: LaneKey) -> Sequence[Statement]:
@@ -113,21 +92,12 @@ class Pins:
         return self._rows.get(key, {}).get(author, ())
 
     def valid_after_fork(self, key: LaneKey, fork_seq: int) -> list[Statement]:
-        """
-        Return members' valid signed statements of which entries they saw after a log forked.
-
-        They decide which of the log's conflicting histories, which diverge at *fork_seq*, is valid.
-        The entries that they name need not be stored on this node.
-        """
+        """Return the valid confirmations of a log's head at or after its fork, stored or not."""
         return [row for row in self.of(key) if row.seq >= fork_seq and row.pin.counts]
 
 
 def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
-    """
-    Return (log, position, entry id) for each entry in *pin*.
-
-    A pin is a member's signed list of the latest entries that it saw in other authors' logs.
-    """
+    """Return (lane, seq, entry id) for each tip that a pin confirms."""
     tips = []
     for row in pin.rows if pin is not None else ():
         for lane, tip in ((LANE_AUTHORITY, row.auth), (LANE_DATA, row.data)):
@@ -137,22 +107,12 @@ def lanes_named(pin: Pin | None) -> list[tuple[LaneKey, int, bytes]]:
 
 
 def is_effective(pin: AuthorityEntry, target: Authority) -> bool:
-    """
-    Whether a member may decide which of another author's conflicting log histories is valid.
-
-    *pin* is the record in which the member names the history that it saw. It decides for entries
-    written under the grant *target* only if the member's own grant outranks *target*.
-    """
+    """Whether a pin's author may resolve forks for entries written under the grant *target*."""
     return pin.under is not None and is_above(pin.under, target)
 
 
 def is_above(by: Authority, target: Authority) -> bool:
-    """
-    Whether the grant *by* has authority over the grant *target*.
-
-    It does if its delegation chain is shorter, and it either is an ancestor of *target* or has the
-    REVOKE permission on all of *target*'s subtrees.
-    """
+    """Whether *by* has a lower rank than *target*, and is its ancestor or has REVOKE over it."""
     if by.rank >= target.rank:
         return False
     if target.chain[: by.rank] == by.chain:
@@ -161,12 +121,7 @@ def is_above(by: Authority, target: Authority) -> bool:
 
 
 def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
-    """
-    Whether the member that signed the record *pin* outranks *author* in the delegation tree.
-
-    It does if one of *author*'s grants derives from its own, or if it may revoke one. Only such a
-    member may decide which history is valid when *author* signs conflicting ones.
-    """
+    """Whether a pin's author outranks some grant to *author*, and so can resolve its forks."""
     if pin.under is None:
         return False
     # Anyone can sign grants to a key, so avoid scanning them for each pin.
@@ -177,11 +132,9 @@ def binds(pin: AuthorityEntry, links: Links, author: NodeKey) -> bool:
 
 def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> bool:
     """
-    Whether any of *pins* can decide which of *author*'s conflicting log histories is valid.
+    Whether any of *pins* can select a branch of *author*'s forked log.
 
-    A pin is a signed statement of the latest entry seen in a log. It decides only if its signer
-    delegated, or may revoke, a grant of *author*. Anyone can sign one, so the others must not
-    trigger a full revalidation.
+    Anyone can sign a pin, so ineffective pins must not trigger a full revalidation.
     """
     # A pin's effect depends only on the grant under which it was issued.
     return any(
@@ -192,12 +145,7 @@ def any_binds(pins: Iterable[AuthorityEntry], links: Links, author: NodeKey) -> 
 
 @define
 class BranchChoice:
-    """
-    Which history is valid in a log whose author signed conflicting ones, and the evidence.
-
-    The evidence, `statements`, comes from members with authority over the author, each of which
-    signed the latest entry that it had seen.
-    """
+    """The resolution of a forked log: the selected branch and the pins that confirm it."""
 
     path: Path | None = None
     #: Statements that name a tip on the path.
@@ -211,11 +159,9 @@ class BranchChoice:
 
     def last_valid_seq(self, authority: Authority) -> int:
         """
-        Return how far the winning history of a forked log is valid for writes under a grant.
+        Return the last valid seq on the selected branch for entries under a grant, or 0.
 
-        That is the furthest position that a member with authority over the grant has signed as
-        seen, or 0. Cost: O(signed statements) on the first call, then O(length of the grant's chain
-        + signers' grants that have the REVOKE permission).
+        Cost: O(statements) on the first call, then O(chain + grants with REVOKE that issued pins).
         """
         last = self._last_valid.get(authority.leaf)
         if last is None:
@@ -241,13 +187,11 @@ def _has_revoke(pin: AuthorityEntry) -> bool:
 
 def levels(grants: Sequence[Authority]) -> Callable[[AuthorityEntry], int | None]:
     """
-    Return a function that ranks members' votes on which of an author's log histories is valid.
+    Return a function that gives the lowest rank among *grants* that a pin affects, or None.
 
-    *grants* are the author's. Of those that the signer of a vote (pin) delegated or may revoke, the
-    shortest delegation chain gives its priority; None if there is none. Lower values win.
-
-    Both *grants* and the signers' grants may number thousands. Cost: O(grants) once, and again for
-    each distinct set of subtrees and chain length among signers with the REVOKE permission.
+    A pin's effect depends on the grant under which it was issued, and both those grants and
+    *grants* may number thousands. Cost: O(grants) once, and again for each scope and rank of pins
+    issued with REVOKE.
     """
     above: dict[bytes, int] = {}
     for grant in grants:
@@ -277,19 +221,16 @@ def choose(
     covers: Callable[[Path], bool],
 ) -> BranchChoice:
     """
-    Select the valid history of a log whose author signed conflicting ones (a fork).
+    Select the valid branch of an author's forked lane.
 
-    Other members sign statements of the latest entry that they saw. The signer with authority over
-    the author's grant nearest to the root decides; other statements can only extend its choice.
-
-    Cost: O(statements + grants + their branches), plus O(grants) for each distinct set of subtrees
-    and chain length among signers with the REVOKE permission.
+    Cost: O(pins + grants + their branches), plus O(grants) for each scope and rank of pins issued
+    with REVOKE.
 
     Args:
-        lane: The forked log.
-        rows: The valid statements about its entries at or after the fork.
+        lane: The forked lane.
+        rows: The result of `Pins.valid_after_fork` for it.
         grants: The valid grants to its author.
-        covers: Whether a branch is within the log's limit on unauthorized entries.
+        covers: Whether the tip of a path is within the limit on dead entries.
     """
     level_by, ranked = levels(grants), []
     for row in rows:
@@ -316,12 +257,7 @@ def choose(
 
 
 def is_covered(act: AuthorityEntry, lane: Lane, statements: Iterable[Statement]) -> bool:
-    """
-    Whether a member with authority over this log entry's author has signed that it saw it.
-
-    Signing a later entry of the same history also qualifies. This protects the entry if its author
-    signs a conflicting one.
-    """
+    """Whether an authorized pin confirms this entry, or a later one on the same branch."""
     for statement in statements:
         if statement.seq < act.header.seq or not statement.pin.counts or act.under is None:
             continue

@@ -34,7 +34,7 @@ _Key = TypeVar("_Key", bytes, int, str, tuple[bytes, int])
 
 
 def decode_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
-    """Decode a log entry's body into *count* unvalidated fields; any number if *count* is None."""
+    """Decode an entry's body into *count* unvalidated fields; any number if *count* is None."""
     try:
         value = decode(body, size_max=BODY_BYTES_MAX, depth_max=DEPTH_MAX)
     except CodecError as error:
@@ -45,7 +45,7 @@ def decode_body(body: bytes, count: int | None, what: str) -> tuple[Value, ...]:
 
 
 def encode_body(value: tuple[Value, ...], what: str) -> bytes:
-    """Serialize validated fields as a log entry's body. Raises FormError if it is too large."""
+    """Serialize validated fields as an entry's body. Raises FormError if it is too large."""
     try:
         body = encode(value)
     except CodecError as error:
@@ -59,21 +59,21 @@ def encode_body(value: tuple[Value, ...], what: str) -> bytes:
 
 
 def record(value: Value, count: int, what: str) -> tuple[Value, ...]:
-    """Return *value* if it is an array of exactly *count* fields; otherwise raise FormError."""
+    """Require an array of exactly *count* fields."""
     if not isinstance(value, tuple) or len(value) != count:
         raise FormError(f"malformed {what}: expected an array of {count} fields, got {value!r:.80}")
     return value
 
 
 def array(value: Value, what: str, *, most: int, least: int = 0) -> tuple[Value, ...]:
-    """Return *value* if it is an array of *least* to *most* items; otherwise raise FormError."""
+    """Require an array of *least* to *most* items."""
     if not isinstance(value, tuple) or not least <= len(value) <= most:
         raise FormError(f"malformed {what}: expected an array of {least} to {most} items")
     return value
 
 
 def unsigned(value: Value, what: str, *, most: int = INT_MAX, least: int = 0) -> int:
-    """Return *value* if it is an int (not a bool) from *least* to *most*; else raise FormError."""
+    """Require an integer from *least* to *most*; bools are rejected."""
     if type(value) is not int or not least <= value <= most:
         raise FormError(
             f"malformed {what}: expected an integer {least} to {most}, got {value!r:.80}"
@@ -82,14 +82,14 @@ def unsigned(value: Value, what: str, *, most: int = INT_MAX, least: int = 0) ->
 
 
 def fixed(value: Value, size: int, what: str) -> bytes:
-    """Return *value* if it is a byte string of exactly *size* bytes; otherwise raise FormError."""
+    """Require exactly *size* bytes."""
     if not isinstance(value, bytes) or len(value) != size:
         raise FormError(f"malformed {what}: expected {size} bytes, got {value!r:.80}")
     return value
 
 
 def binary(value: Value, what: str, *, most: int) -> bytes:
-    """Return *value* if it is a byte string of at most *most* bytes; otherwise raise FormError."""
+    """Require at most *most* bytes."""
     if not isinstance(value, bytes) or len(value) > most:
         raise FormError(f"malformed {what}: expected at most {most} bytes, got {value!r:.80}")
     return value

@@ -1,5 +1,5 @@
 """
-The frontier: how much of each author's log (lane) is stored, as a two-level Merkle tree.
+The frontier: how much of each lane is stored, as a two-level Merkle tree.
 
 Each lane number has its own tree of 256 buckets, chosen by the author's first byte. A bucket holds
 encoded rows sorted by author. Equal roots imply equal rows. A changed row marks its bucket dirty,
@@ -32,11 +32,9 @@ RowValue: TypeAlias = tuple[NodeKey, int, bytes, bytes]
 @frozen
 class FrontierRow:
     """
-    How far one author's log is stored: the position and id of its last entry.
+    The head of one lane: its *seq*, entry id, and a hash of the proof if it forked.
 
-    If the author signed conflicting histories, *proof* is a hash of the evidence. The entry is then
-    the last of the history that a member with authority over the author signed as seen, or, failing
-    that, the last before the conflict.
+    A forked lane is covered up to the pinned tip, or else up to the last entry before the fork.
     """
 
     author: NodeKey
@@ -46,21 +44,17 @@ class FrontierRow:
     proof: bytes
 
     def value(self) -> RowValue:
-        """
-        Return the log's last entry as sent to peers: [author, position, id, proof].
-
-        *proof* is empty unless the author has signed two conflicting entries.
-        """
+        """The wire form: [author, seq, head, proof]."""
         return (self.author, self.seq, self.head, self.proof)
 
     @property
     def is_empty(self) -> bool:
-        """Whether the author's log has nothing to replicate; the Merkle root omits such logs."""
+        """Whether the lane has nothing to replicate; the Merkle root omits such lanes."""
         return not self.seq and not self.proof
 
 
 def proof_digest(proof: tuple[bytes, ...]) -> bytes:
-    """Hash the ids of the two conflicting entries that prove a log has forked; b"" if none."""
+    """Hash the ids of the two entries that prove a fork; b"" if there are none."""
     if not proof:
         return b""
     assert len(proof) == 2, "a proof has two halves"
@@ -69,11 +63,7 @@ def proof_digest(proof: tuple[bytes, ...]) -> bytes:
 
 
 def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
-    """
-    Return the last entry of an author's log that peers must replicate. Cost: O(1).
-
-    The result has position 0 if there is nothing to replicate.
-    """
+    """Return the head that peers must replicate of a lane; seq 0 if there is none. Cost: O(1)."""
     covered = ledger.covered(author, lane)
     if covered is None:
         return FrontierRow(author, lane, 0, ledger.mesh_id, b"")
@@ -82,12 +72,7 @@ def row_of(ledger: Ledger, author: NodeKey, lane: int) -> FrontierRow:
 
 
 class _Tree:
-    """
-    A Merkle tree over the last log entry of each author, to compare replicas cheaply.
-
-    Authors keep permission changes and data writes in separate logs, and each type has its own
-    tree.
-    """
+    """A Merkle tree over the heads of all authority lanes, or of all data lanes."""
 
     __slots__ = ("_buckets", "_dirty", "_hashes", "_root")
 
@@ -130,11 +115,9 @@ class _Tree:
 
 class Frontier:
     """
-    A version vector: the last stored entry of every author's logs, with Merkle roots.
+    The heads of all stored lanes, their two Merkle roots, and when each head last changed.
 
-    Each author has one log of permission changes and one of data writes, and each type has its own
-    root. `version` counts local changes, records when each log last changed, and is meaningless to
-    a peer.
+    `version` counts local changes and is meaningless to a peer.
     """
 
     __slots__ = ("_changed_at", "_removed", "_trees", "version")
@@ -151,7 +134,7 @@ class Frontier:
         return len(self._changed_at) - len(self._removed)
 
     def update(self, row: FrontierRow) -> bool:
-        """Record the last entry of one author's log, and return whether it changed. Cost: O(1)."""
+        """Record a lane's head, and return whether it changed. Cost: O(1)."""
         before = self.row(row.author, row.lane)
         if before == row or (before is None and row.is_empty):
             return False
@@ -176,9 +159,9 @@ class Frontier:
 
     def rows_since(self, version: int) -> list[FrontierRow]:
         """
-        Return the last entry of each log that changed after the local counter *version*.
+        Return the heads changed after *version*, newest first; a removed lane's is empty.
 
-        The newest change comes first, and a removed log appears as empty. Cost: O(logs returned).
+        Cost: O(rows returned).
         """
         rows = []
         for (author, lane), changed_at in reversed(self._changed_at.items()):
@@ -195,10 +178,10 @@ class Frontier:
 
     @property
     def auth_root(self) -> bytes:
-        """The Merkle root over the last entry of each author's log of grants and revocations."""
+        """The Merkle root over the heads of the authority lanes."""
         return self._trees[LANE_AUTHORITY].root()
 
     @property
     def data_root(self) -> bytes:
-        """The Merkle root over the last entry of each author's log of changes to tree items."""
+        """The Merkle root over the heads of the data lanes."""
         return self._trees[LANE_DATA].root()

@@ -24,7 +24,7 @@ def genesis_entry(
     signer: Signer, name: str, *, nonce: bytes, wall_ms: int, recovery: bytes = ZERO_ID
 ) -> Entry:
     """
-    Return the first log entry of a new mesh, which makes *signer* the root of all grants.
+    Return the first entry of a new mesh, which makes *signer* the root of all grants.
 
     *nonce* is 16 random bytes. *recovery* identifies the recovery key that can replace that root
     (see `capability.recovery.recovery_of`).

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 from typing import Final, NewType
 
-#: The 16-byte id of a Worknode.
+#: The 16-byte id of an item.
 WorknodeId = NewType("WorknodeId", bytes)
 #: The 32-byte public key that identifies a node and signs its entries.
 NodeKey = NewType("NodeKey", bytes)
@@ -37,10 +37,10 @@ ID_BYTES: Final = 32
 WORKNODE_BYTES: Final = 16
 NONCE_BYTES: Final = 16
 ZERO_ID: Final = bytes(ID_BYTES)
-#: The parent of archived Worknodes. A hash equals it with probability 2**-128.
+#: The parent of archived items. A hash equals it with probability 2**-128.
 TRASH: Final = WorknodeId(b"\xff" * WORKNODE_BYTES)
 
-#: Classes of Worknode keys: one that contains its author, and one that anyone can compute.
+#: Classes of item keys: one that contains its author, and one that anyone can compute.
 CLASS_OWN: Final = 0
 CLASS_SHARED: Final = 1
 
@@ -51,49 +51,41 @@ def digest(domain: bytes, data: bytes, size: int = ID_BYTES) -> bytes:
 
 
 def entry_id(header: bytes) -> bytes:
-    """Return a log entry's id: the hash of its encoded header, without the signature."""
+    """Return an entry's id: the hash of its encoded header, without the signature."""
     return digest(DOMAIN_ENTRY, header)
 
 
 def body_hash(body: bytes) -> bytes:
-    """Return the hash of a log entry's body, as stored in the entry's header."""
+    """Return the hash of a body, as stored in its header."""
     return digest(DOMAIN_BODY, body)
 
 
 def worknode_id(parent: WorknodeId, key_class: int, key: bytes) -> WorknodeId:
     """
-    Return a tree item's 16-byte id: the hash of its parent's id, *key_class* and *key*.
+    Return the 16-byte id of the item created under *parent* with this key.
 
-    *key* is a byte string that tells the item from its siblings. *key_class* says whether it is
-    private to one author, or a shared name with which every node derives the same item.
+    *key_class* says whether *key* is private to one author, or a shared name from which every node
+    derives the same item.
     """
     return WorknodeId(digest(DOMAIN_WORKNODE, parent + bytes((key_class,)) + key, WORKNODE_BYTES))
 
 
 def root_worknode(mesh_id: bytes) -> WorknodeId:
-    """Return the id of the root of the item tree, which is derived from the network's id."""
-    # The root needs its own domain. In that of other Worknodes, one mesh id in 128 would parse as
+    """Return the id of the root item, which is derived from the mesh id."""
+    # The root needs its own domain. In that of other items, one mesh id in 128 would parse as
     # parent ‖ class ‖ key, and its root could be created as a child.
     return WorknodeId(digest(DOMAIN_ROOT, mesh_id, WORKNODE_BYTES))
 
 
 def own_key(author: NodeKey, nonce: bytes) -> bytes:
-    """
-    Return the bytes author ‖ nonce, from which a new tree item's id is hashed.
-
-    They contain *author*'s public key, so no other node may create an item with that id.
-    """
+    """Return a key with which only *author* can create an item: author ‖ nonce."""
     if len(nonce) != NONCE_BYTES:
         raise ValueError(f"the nonce must have {NONCE_BYTES} bytes, got {len(nonce)}")
     return author + nonce
 
 
 def names_author(key_class: int, key: bytes, author: NodeKey) -> bool:
-    """
-    Whether *key*, the bytes from which a new tree item's id is hashed, belongs to *author*.
-
-    It does if it is *author*'s public key followed by a nonce. Only that node may create the item.
-    """
+    """Whether an item's creation key is an `own_key` of *author*."""
     return key_class == CLASS_OWN and len(key) == 32 + NONCE_BYTES and key.startswith(author)
 
 

@@ -20,7 +20,7 @@ __all__ = ["JoinKeys"]
 
 @frozen
 class JoinKeys:
-    """Queries about the signing keys in invitation tickets, and the nodes that joined with them."""
+    """Queries about the keys in tickets, the *join keys*, and the nodes that joined with them."""
 
     links: Links
     pins: Pins
@@ -28,14 +28,12 @@ class JoinKeys:
 
     def pins_wanted(self, me: NodeKey) -> tuple[PinRow, ...]:
         """
-        Return the uses of *me*'s invitation tickets that *me* has not countersigned yet.
+        Return the tips of *me*'s join keys that *me* has not pinned yet.
 
-        A ticket contains a key, which admits a node by signing an entry in its own log. The inviter
-        countersigns the last such entry (the first to arrive, if they conflict), so that reusing
-        the ticket cannot invalidate it.
-
-        Uses beyond the ticket's limit are omitted: a ticket key that keeps writing must not force
-        its inviter to write. Cost: O(ticket keys + own countersignatures).
+        The pin keeps a reuse of the ticket from invalidating the admission. For a forked lane it
+        names the branch that arrived first. Tips beyond the ticket's number of uses are omitted: a
+        join key that keeps writing must not force its inviter to write. Cost: O(join keys + own
+        pins).
         """
         rows = []
         for audience, grants in self.links.invited_by(me):
@@ -50,19 +48,18 @@ class JoinKeys:
 
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
-        Return the id of the grant that authorized *me* to issue the invitation with this key.
+        Return the id of the grant under which *me* issued the ticket with this key.
 
-        *me* needs it to countersign that a node joined with the invitation. Grants that others
-        issued to the same key are ignored.
+        *me* needs it to pin the join. Grants that others issued to the same key are ignored.
         """
         grants = self.links.invitations(me, key)
         return next(act.header.leaf for act in grants if act.counts)
 
     def provisional(self, author: NodeKey) -> bool:
         """
-        Whether *author* joined with an invitation, and the inviter has not countersigned that yet.
+        Whether *author* joined with a ticket whose use the inviter has not pinned yet.
 
-        Until then, a second use of the same invitation can invalidate the membership.
+        Until then, a second use of the ticket can invalidate the membership.
         """
         if author in self.links.roots:
             return False
@@ -77,11 +74,7 @@ class JoinKeys:
         return has_unconfirmed
 
     def confirmation(self, grant_id: bytes) -> bytes | None:
-        """
-        Return the id of the log entry in which an inviter countersigned a node's joining, if any.
-
-        *grant_id* is the membership grant that the node obtained with the invitation.
-        """
+        """Return the id of the inviter's pin that confirms a grant issued with a ticket, if any."""
         act = self.links.acts.get(grant_id)
         if act is None or act.under is None or act.under.akind != JOIN:
             return None

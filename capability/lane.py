@@ -69,11 +69,7 @@ class Placement(Enum):
 
 @frozen
 class Path:
-    """
-    One branch of a hash-chained log, from its start to the entry *id* at position *seq*.
-
-    It follows the first-received chain up to position *trunk*, then the entries in *branch*.
-    """
+    """The chain ending at the tip (*seq*, *id*): the main chain up to *trunk*, then *branch*."""
 
     seq: int
     id: bytes
@@ -88,20 +84,20 @@ class Path:
 
 
 class LanePrefix(Protocol):
-    """Read access to the older entries of an author's log, which are not kept in memory."""
+    """Read access to the older entries of a lane, which are not kept in memory."""
 
     def entry(self, seq: int) -> tuple[bytes, int, bytes]:
-        """Return the id, timestamp and authorizing grant of the log entry at position *seq*."""
+        """Return the id, timestamp and leaf of the entry at *seq*."""
 
     def citing(self, leaf: bytes) -> Iterable[int]:
-        """Return the positions of the log entries written under the grant *leaf*, ascending."""
+        """Return the seqs of the entries that cite a grant, ascending."""
 
 
 class Lane:
     """
-    One author's hash-chained log, with any forked branches. Add entries in chain order.
+    The stored entries of one lane, with any forked branches. Add them in chain order.
 
-    The branch that this node received first is called the main chain.
+    The *main chain* is the branch that this node received first.
     """
 
     __slots__ = (
@@ -134,7 +130,7 @@ class Lane:
     height: int
 
     def __init__(self, base: bytes) -> None:
-        """Start an empty log. *base*, the network's id, is what its first entry links back to."""
+        """Start an empty lane. *base*, the mesh id, is the prev of its first entry."""
         self._base = base
         self._earlier: LanePrefix | None = None
         # The length of the main chain, and how many of its entries precede the columns below.
@@ -156,7 +152,7 @@ class Lane:
 
     @classmethod
     def of_genesis(cls, mesh_id: bytes, hlc: int) -> Lane:
-        """Return the log of the node that created the network, holding only the founding entry."""
+        """Return the founder's lane, holding only the genesis."""
         # No prev is empty, so the same key's genesis for another mesh is not a fork.
         lane = cls(b"")
         lane._append(mesh_id, hlc, b"")
@@ -164,7 +160,7 @@ class Lane:
 
     @classmethod
     def ending_with(cls, base: bytes, tip: Entry, earlier: LanePrefix) -> Lane:
-        """Restore an unforked log from its last entry, reading older ones from *earlier*."""
+        """Restore an unforked lane from its last entry, reading older ones from *earlier*."""
         lane = cls(base)
         lane._earlier = earlier
         lane._length = lane._before = tip.header.seq - 1
@@ -184,11 +180,11 @@ class Lane:
 
     @property
     def is_plain(self) -> bool:
-        """Whether this author's log is a single chain with no known fork."""
+        """Whether this lane is a single chain with no known fork."""
         return self.fork_seq is None and not self.branches and not self._waiting
 
     def cited_earlier(self, leaf: bytes) -> Iterable[int]:
-        """Return the positions of log entries, no longer in memory, that use the grant *leaf*."""
+        """Return the seqs of the entries, no longer in memory, that cite the grant *leaf*."""
         return () if self._earlier is None else self._earlier.citing(leaf)
 
     def __len__(self) -> int:
@@ -197,11 +193,7 @@ class Lane:
 
     @property
     def tip(self) -> tuple[int, bytes]:
-        """
-        The (position, id) of the last entry in the log's first-received branch.
-
-        For an empty log, this is 0 and the network's id.
-        """
+        """The last (seq, id) of the main chain; seq 0 with the mesh id while it is empty."""
         return self._length, self._tip
 
     @property
@@ -210,11 +202,7 @@ class Lane:
         return self._tip_hlc
 
     def at(self, seq: int) -> bytes:
-        """
-        Return the id of the entry at position *seq* in the log's first-received branch.
-
-        For position 0, return the id that the first entry links back to.
-        """
+        """Return the main chain's id at *seq*, or the base for seq 0."""
         if seq == 0:
             return self._base
         assert 0 < seq <= self._length, f"seq {seq} of {self._length}"
@@ -238,11 +226,7 @@ class Lane:
         return branch is not None and branch[0] == seq
 
     def stored_from(self, seq: int) -> Iterator[tuple[int, bytes]]:
-        """
-        Yield (position, id) of the log's entries from *seq* on, on all branches, ascending.
-
-        Cost: O(entries yielded).
-        """
+        """Yield the (seq, id) on all branches from *seq* on, ascending. Cost: O(yielded)."""
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
             off_main.setdefault(branch_seq, []).append(entry_id)
@@ -264,26 +248,18 @@ class Lane:
         return Placement.STALE if header.hlc <= before else Placement.BRANCH
 
     def count_off_path(self, path: Path | None) -> int:
-        """
-        Count the entries of a log with conflicting histories that are not on the history *path*.
-
-        Cost: O(1).
-        """
+        """Count the entries that are not on the branch *path*. Cost: O(1)."""
         if self.fork_seq is None:
             return 0
         stored = len(self.branches) + max(self._length - self.fork_seq + 1, 0)
         return stored if path is None else stored - (path.seq - self.fork_seq + 1)
 
     def lacks(self, seq: int) -> bool:
-        """Whether position *seq* is beyond the last stored entry of this author's log."""
+        """Whether *seq* is beyond the last stored entry."""
         return seq > self.height
 
     def add(self, header: Header, entry_id: bytes) -> None:
-        """
-        Store an entry that extends this log or one of its forked branches. Cost: O(1).
-
-        `place` must have classified it as NEXT or BRANCH.
-        """
+        """Store an entry that `place` classified as NEXT or BRANCH. Cost: O(1)."""
         if header.prev == self._tip and header.seq == self._length + 1:
             self._append(entry_id, header.hlc, header.leaf)
             if header.seq == self.fork_seq:
@@ -340,7 +316,7 @@ class Lane:
         return Path(seq, entry_id, position, tuple(reversed(off_main)), frozenset(off_main))
 
     def is_on(self, path: Path, seq: int, entry_id: bytes) -> bool:
-        """Whether a stored log entry lies on the branch *path* of this log. Cost: O(1)."""
+        """Whether a stored entry lies on the branch *path* of this log. Cost: O(1)."""
         if entry_id in path.off_main:
             return True
         return 0 < seq <= path.trunk and self.at(seq) == entry_id
@@ -355,7 +331,7 @@ class Lane:
 
     @property
     def is_empty(self) -> bool:
-        """Whether this author's log has no entry and no verified proof of a fork."""
+        """Whether this lane has no entry and no verified proof of a fork."""
         return not self._hlcs and self.fork_seq is None
 
     def _append(self, entry_id: bytes, hlc: int, leaf: bytes) -> None:
@@ -371,7 +347,7 @@ class Lane:
         self.height = max(self.height, self._length)
 
     def _stamp(self, seq: int, entry_id: bytes) -> int | None:
-        """Return the timestamp of the log entry with this position and id; None if not stored."""
+        """Return the timestamp of the entry with this position and id; None if not stored."""
         if seq <= self._length and self.at(seq) == entry_id:
             return self.facts(seq)[0] if seq else _BEFORE_ALL
         branch = self.branches.get(entry_id)

@@ -1,5 +1,5 @@
 """
-Log ends: an author's data log accepts no more entries after `void_suffix_max` invalid ones.
+Lane ends: a data lane accepts no more entries after `void_suffix_max` dead ones.
 
 An entry is *dead* if its grant is missing, invalid or issued to another author, if its timestamp is
 outside the grant's validity period, or if its seq is past a cutoff. Scopes and origin paths never
@@ -29,11 +29,7 @@ IsDead: TypeAlias = Callable[[NodeKey, int, bytes, int], bool]
 
 @define
 class _Tally:
-    """
-    Which entries in one author's log of data writes are unauthorized ("dead"), so far.
-
-    Scanning can stop once their number reaches the limit, because all later entries are rejected.
-    """
+    """The dead entries of one data lane, scanned at least up to the lane's end."""
 
     seen: int = 0
     dead: list[int] = field(factory=list)
@@ -45,11 +41,7 @@ class _Tally:
     listed: set[bytes] = field(factory=set)
 
     def take_alive(self, lane: Lane, leaf: bytes) -> set[int]:
-        """
-        Remove from this index, and return, the positions of entries that use the grant *leaf*.
-
-        These are the entries not yet known to be unauthorized; the caller rechecks them.
-        """
+        """Remove and return the seqs of possibly valid entries that cite the grant *leaf*."""
         seqs = set(self.alive_by.pop(leaf, ()))
         if leaf not in self.listed:
             seqs.update(seq for seq in lane.cited_earlier(leaf) if seq <= self.seen)
@@ -60,10 +52,10 @@ class _Tally:
 @define
 class LaneEnds:
     """
-    Finds where an author's log of data writes reaches the limit on unauthorized entries.
+    Finds where each data lane ends after too many dead entries, checking each once.
 
     All later entries are rejected, so a revoked author cannot make other nodes store unlimited
-    data. Each entry is checked once, and the result is cached.
+    data.
     """
 
     is_dead: IsDead
@@ -82,12 +74,7 @@ class LaneEnds:
         return self._end(self._tally(author, lane))
 
     def cached_end(self, author: NodeKey) -> int | None:
-        """
-        Return the cached position at which *author*'s log hit the limit on unauthorized entries.
-
-        All later entries are rejected. Returns None if the log was below the limit when last
-        scanned; new entries are not scanned.
-        """
+        """Return the last computed end of a data lane, or None, without scanning new entries."""
         tally = self._tallies.get(author)
         return None if tally is None else self._end(tally)
 
@@ -100,19 +87,19 @@ class LaneEnds:
         self, author: NodeKey, lane: Lane, leaves: Mapping[bytes, bool | None]
     ) -> bool:
         """
-        Recheck the log entries written under grants whose validity has changed.
+        Recheck the entries written under grants whose validity has changed.
 
         Only those entries are visited. This matters because anyone can issue a grant to a key with
-        a long log, a key can use grants before they arrive, and an issuer whose log forked can
+        a long lane, a key can use grants before they arrive, and an issuer whose lane forked can
         invalidate its grants one by one. Cost: O(entries written under these grants).
 
         Args:
-            author: The log's author, to whom the grants were issued.
-            lane: The author's data log.
+            author: The lane's author, to whom the grants were issued.
+            lane: The author's data lane.
             leaves: Whether each grant is now valid; None if its revocations may have changed too.
 
         Returns:
-            Whether the position at which the log hits its limit on unauthorized entries has moved.
+            Whether the lane's end has moved.
         """
         old_end = self.cached_end(author)
         if (tally := self._tallies.get(author)) is not None:
@@ -135,7 +122,7 @@ class LaneEnds:
             tally.dead_by.setdefault(lane.facts(seq)[1], array("I")).append(seq)
 
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
-        """Recheck whether the log entries *first* to *last* are authorized. Cost: O(entries)."""
+        """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
             self._recheck(author, lane, tally, range(first, min(last, tally.seen) + 1))
 
@@ -151,10 +138,9 @@ class LaneEnds:
 
     def covers(self, author: NodeKey, lane: Lane, path: Path) -> bool:
         """
-        Whether *path*, one of an author's conflicting log histories, may still be accepted.
+        Whether a branch has few enough dead entries to be accepted. Cost: O(branch).
 
-        It may unless it has too many unauthorized entries. Some are tolerated because an author
-        keeps writing until it learns that its grant was revoked. Cost: O(branch).
+        Some are tolerated because an author keeps writing until it learns of a revocation.
         """
         if path.seq <= self.dead_max:
             return True
@@ -174,7 +160,7 @@ class LaneEnds:
         return tally
 
     def _check(self, author: NodeKey, lane: Lane, tally: _Tally, seq: int) -> bool:
-        """Return whether a log entry is unauthorized, and index it by the grant that it uses."""
+        """Return whether an entry is dead, and index it by its leaf."""
         hlc, leaf = lane.facts(seq)
         is_dead = self.is_dead(author, hlc, leaf, seq)
         cited = tally.dead_by if is_dead else tally.alive_by

@@ -73,11 +73,7 @@ class Ledger:
     # Stored entries.
 
     def place(self, header: Header, entry_id: bytes) -> Placement:
-        """
-        Return how a verified entry fits its author's log (next, duplicate, fork, gap, etc.).
-
-        The entry is not stored. Cost: O(1).
-        """
+        """Return how a verified entry fits its author's log, without storing it. Cost: O(1)."""
         if header.kind == KIND_GENESIS:
             if entry_id != self.mesh_id or header.prev != ZERO_ID or header.seq != 1:
                 return Placement.FOREIGN
@@ -92,21 +88,12 @@ class Ledger:
         return place
 
     def continues(self, header: Header, entry_id: bytes) -> Placement:
-        """
-        Classify an entry as extending, forking, duplicating or not connecting to its author's log.
-
-        Only the hash chain and timestamps are checked, not permissions or size limits.
-        """
+        """Return how an entry fits its lane by hash and timestamp, ignoring grants and limits."""
         lane = self._lanes.get((header.author, header.lane))
         return (self._new_lane() if lane is None else lane).place(header, entry_id)
 
     def _is_beyond(self, header: Header, place: Placement) -> bool:
-        """
-        Whether this entry must be refused because its author's log has reached a limit.
-
-        The limits are on the number of permission changes, of unauthorized entries, and of entries
-        in conflicting histories that are not the valid one.
-        """
+        """Whether a lane is at its limit of authority entries, dead entries or forked entries."""
         if header.lane == LANE_AUTHORITY and header.seq > self.authority_seq_max:
             return True
         key = (header.author, header.lane)
@@ -123,12 +110,12 @@ class Ledger:
 
     def add(self, entry: Entry) -> Change:
         """
-        Store a signed log entry, and return which other entries need revalidation.
+        Store a signed entry, and return which other entries need revalidation.
 
-        The entry must extend or fork its author's log: `continues` returned NEXT or BRANCH.
+        The entry must extend or fork its lane: `continues` returned NEXT or BRANCH.
 
         Raises:
-            FormError: It is the network's founding entry and is malformed. Nothing was changed.
+            FormError: The genesis is malformed. Nothing was changed.
         """
         if entry.header.kind == KIND_GENESIS:
             return self._add_genesis(entry)
@@ -138,7 +125,7 @@ class Ledger:
         self, first: SignedHeader, second: SignedHeader, *, was_held: bool = False
     ) -> Change | None:
         """
-        Store evidence that a log has forked: two conflicting headers with verified signatures.
+        Store evidence that a lane has forked: two conflicting headers with verified signatures.
 
         Args:
             first: One header.
@@ -152,7 +139,7 @@ class Ledger:
             the headers are not later than that entry.
 
         Raises:
-            FormError: The headers are not at the same position of one log.
+            FormError: The headers are not at the same position of one lane.
         """
         low, high = sorted((first, second), key=lambda half: half.id)
         left, right = low.header, high.header
@@ -185,18 +172,18 @@ class Ledger:
         return None if stored is None or stored.is_empty else stored
 
     def lanes(self) -> tuple[LaneKey, ...]:
-        """Return (author, type) of every non-empty log, sorted. Type 0 is permissions, 1 data."""
+        """Return (author, lane number) of every non-empty lane, sorted."""
         return tuple(sorted(key for key, lane in self._lanes.items() if not lane.is_empty))
 
     # Validity.
 
     @property
     def genesis(self) -> Genesis | None:
-        """The network's founding record, which names its root keys; None until it is stored."""
+        """The body of the genesis, or None until it is stored."""
         return self.links.genesis
 
     def validate(self, header: Header, entry_id: bytes) -> tuple[Verdict, Reason]:
-        """Return whether a stored log entry is valid, and why. Cost: O(1) unless its log forked."""
+        """Return whether a stored entry is valid, and why. Cost: O(1) unless its log forked."""
         lane = self._lanes.get((header.author, header.lane))
         if lane is None or not lane.holds(header.seq, entry_id):
             return Verdict.UNDECIDED, Reason.NOT_HELD
@@ -207,10 +194,9 @@ class Ledger:
 
     def authority(self, leaf: bytes, author: NodeKey) -> Authority | None:
         """
-        Return the permissions that the grant with the id *leaf* gives *author*.
+        Return what *author* may do under the grant *leaf*; None if it is not its valid grant.
 
-        Returns None if the grant is unknown, invalid or issued to someone else. An empty id asks
-        for the permissions of a root key.
+        An empty *leaf* asks for the authority of a root key.
         """
         if not leaf:
             single = self.links.is_root(author) and not self.links.needs_quorum
@@ -221,18 +207,13 @@ class Ledger:
         return act.confers if act.confers.audience == author else None
 
     def adopter(self, header: Header, entry_id: bytes) -> Authority | None:
-        """
-        Return the permissions of the member that vouches for this unauthorized log entry.
-
-        The entry's operations are checked against them instead of its author's, whose grant may
-        have been revoked. Returns None if the entry is valid by itself, or nobody vouches for it.
-        """
+        """Return the adopter's authority; None if the entry is valid by itself or not adopted."""
         lane = self._lanes[header.author, header.lane]
         is_own = self._validator.validate_own_authority(header, entry_id, lane) == _COUNTS
         return None if is_own else self._validator.adopter(header, entry_id, lane)
 
     def grant(self, grant_id: bytes) -> Grant | None:
-        """Return the stored permission grant with this id, valid or not; None if there is none."""
+        """Return a stored grant, valid or not."""
         act = self.links.acts.get(grant_id)
         return act.grant if act is not None else None
 
@@ -258,7 +239,7 @@ class Ledger:
         return tuple(sorted({*roots, *self._validator.cuts.members()}))
 
     def is_current_root(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key of the network that no key rotation has replaced."""
+        """Whether *author* is a root key that no rotation has replaced."""
         return self.authority(b"", author) is not None and not self.is_retired_root(author)
 
     def is_retired_root(self, author: NodeKey) -> bool:
@@ -267,7 +248,7 @@ class Ledger:
 
     @property
     def rotation(self) -> AuthorityEntry | None:
-        """The log entry in which the offline recovery key replaced the root keys, if any."""
+        """The entry in which the recovery key replaced the root keys, if any."""
         return self._validator.rotation.act
 
     def cuts_of(self, leaf: bytes) -> tuple[AuthorityEntry, ...]:
@@ -278,65 +259,42 @@ class Ledger:
     # The required part of each lane.
 
     def pinned(self, author: NodeKey, lane: int) -> Path | None:
-        """
-        Return the valid one of the conflicting histories in an author's log, or None.
-
-        Members with authority over the author decide it by signing the latest entry that they saw.
-        """
+        """Return the selected branch of a forked lane, or None."""
         return self._validator.pinned((author, lane))
 
     def covered(self, author: NodeKey, lane: int) -> tuple[int, bytes, tuple[bytes, ...]] | None:
         """
-        Return the last entry up to which an author's log is replicated to all nodes, or None.
+        Return the seq, id and fork evidence up to which a lane must be replicated, or None.
 
-        That is its newest entry, unless the log has conflicting histories (only the valid one is
-        replicated) or hit the limit on unauthorized entries. The result is the entry's position,
-        its id, and any proof of the conflict.
-
-        Cost: O(1); the first call for a forked log is linear in the pins that choose its branch.
+        Cost: O(1); O(pins) on the first call for a forked lane.
         """
         return self._validator.covered((author, lane))
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """
-        Whether a stored log entry must be replicated to all nodes.
-
-        It need not be if its author has no valid grant, if it is not on the valid side of a fork in
-        the log, or if it follows too many unauthorized entries.
-        """
+        """Whether a stored entry is in the part of its lane that every replica must have."""
         return self._validator.requires(header, entry_id)
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """
-        Return the position after which an author's log entries are all rejected, or None.
+        Return the seq at which a lane ended; None if it is open, or forked.
 
-        That is where the log reached the limit on unauthorized entries. A log with conflicting
-        histories gives None, because the limit then applies to each history separately.
+        In a forked lane, the limit on dead entries applies to each branch separately.
         """
         return self._validator.ended((author, lane))
 
     def awaits(self, author: NodeKey, lane: int, seq: int, tip: bytes) -> bool:
-        """
-        Whether entry *tip* is missing here although a member has named it to resolve a fork.
-
-        When an author signs conflicting log histories, a member with authority over it picks the
-        valid one by naming its last entry.
-        """
+        """Whether a pin selects this tip of a forked lane, but the entry is not stored yet."""
         return self._validator.awaits((author, lane), seq, tip)
 
     @property
     def join_keys(self) -> JoinKeys:
-        """Queries about the keys in invitation tickets and the members that joined with them."""
+        """Queries about the keys in tickets and the members that joined with them."""
         return JoinKeys(self.links, self._pins, self._lanes)
 
     # Internal bookkeeping.
 
     def restore(self, author: NodeKey, lane: Lane, suspect: Sequence[int]) -> None:
-        """
-        Install an author's data log reloaded from disk, once all grants have been loaded.
-
-        Only the positions in *suspect* may hold unauthorized entries.
-        """
+        """Restore a data lane after all authority entries; only *suspect* seqs may be dead."""
         self._lanes[author, LANE_DATA] = lane
         self._validator.cutoffs.clear()
         self._validator.ends.restore(author, lane, suspect)
@@ -383,11 +341,7 @@ class Ledger:
         resolved: list[AuthorityEntry],
         named: bool,
     ) -> Change:
-        """
-        Recheck which entries are authorized after one author's log grew; return what changed.
-
-        *key* identifies that log by author and type. Nothing else updates the cached results.
-        """
+        """Update all cached validation results after the lane *key* grew. Nothing else does."""
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}
@@ -432,12 +386,7 @@ class Ledger:
         )
 
     def _forks_touched(self, act: AuthorityEntry) -> list[LaneKey]:
-        """
-        Return the logs with conflicting histories whose winner the new entry *act* may change.
-
-        It may if it is a grant to such a log's author, or a signed statement by a member with
-        authority over that author of which history it saw.
-        """
+        """Return the forked lanes whose selected branch a revalidated entry may change."""
         if not act.counts:
             return []
         if act.confers is not None:

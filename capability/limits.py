@@ -31,13 +31,13 @@ CAVEATS_MAX: Final = 16
 PIN_ROWS_MAX: Final = 1024
 #: A grant's label and a mesh's name, in UTF-8 bytes.
 LABEL_BYTES_MAX: Final = 64
-#: A Worknode's origin key and its position among its siblings, in bytes.
+#: An item's origin key and its position among its siblings, in bytes.
 KEY_BYTES_MAX: Final = 64
 POSITION_BYTES_MAX: Final = 64
 #: References per data entry, and how many of them may be evidence of log heads.
 REFS_MAX: Final = 4096
 HEADS_MAX: Final = 16
-#: Worknodes, names and operations of one data entry; an index of an op fits 16 bits.
+#: Items, names and operations of one data entry; an index of an op fits 16 bits.
 NODES_MAX: Final = 4096
 NAMES_MAX: Final = 4096
 OPS_MAX: Final = 4096

@@ -63,11 +63,11 @@ USES_UNBOUNDED_MAX: Final = 1_000
 @define(eq=False)
 class AuthorityEntry:
     """
-    A stored log entry that changes permissions, such as a grant, revocation or key rotation.
+    A stored entry of an authority lane, such as a grant, cut or rotation.
 
-    `under` is the permissions with which it was written; None if it has none or a parent grant is
-    missing. `confers` is the permissions that a grant confers, ignoring revocations and forks, and
-    `flaw` is why the entry can never be valid. `Ledger` sets the validation result, `verdict`.
+    `under` is the authority with which it was written; None if it has none or a parent grant is
+    missing. `confers` is a grant's authority, ignoring cuts and forks, and `flaw` is why the entry
+    can never be valid. `Ledger` sets `verdict`.
     """
 
     id: bytes
@@ -89,51 +89,50 @@ class AuthorityEntry:
 
     @property
     def rank(self) -> int:
-        """The length of the delegation chain that authorizes this log entry; huge if none does."""
+        """The length of this entry's grant chain; huge if it has none."""
         if self.rotates:
             return ROTATION_RANK
         return self.under.rank if self.under is not None else _LAST
 
     def tip(self, author: NodeKey, lane: int) -> Tip | None:
-        """Return the last entry of an author's log that this revocation leaves valid, if any."""
+        """Return the last entry of a lane that this revocation leaves valid, if any."""
         row = self.rows.get(author)
         return None if row is None else row.auth if lane == LANE_AUTHORITY else row.data
 
     @property
     def uses(self) -> int:
-        """How many new members may join with the invitation ticket that this grant belongs to."""
+        """How many new members may join with the ticket that this grant belongs to."""
         limit = self.grant.caveat(CAVEAT_GRANTS) if self.grant is not None else None
         return limit if type(limit) is int else USES_UNBOUNDED_MAX
 
     @property
     def is_settled(self) -> bool:
-        """Whether all grants that authorize this log entry have arrived, or it is known invalid."""
+        """Whether the entry's grant chain is complete or known to be invalid."""
         return self.under is not None or self.flaw is not None
 
     @property
     def counts(self) -> bool:
-        """Whether this log entry passed validation, as of the last check."""
+        """Whether the ledger has found this entry valid."""
         return self.verdict is Verdict.COUNTS
 
 
 def note_above(least: dict[bytes, int], grant: Authority) -> None:
     """
-    Record *grant*'s delegation depth in *least*, under the id of each of its ancestor grants.
+    Lower *least*, at the id of each ancestor of *grant*, to the rank of *grant*.
 
-    Depth is the number of grants from a root key. Over repeated calls, each ancestor keeps the
-    smallest depth passed in. The empty id stands for the root keys. Cost: O(depth).
+    The empty id stands for the root keys. Cost: O(chain).
     """
     for leaf in (b"", *grant.chain[:-1]):
         least[leaf] = min(least.get(leaf, grant.rank), grant.rank)
 
 
 def is_missing(reason: Reason) -> bool:
-    """Whether validation failed only because a grant in the delegation chain has not arrived."""
+    """Whether validation failed only because a grant in the grant chain has not arrived."""
     return reason is Reason.NO_SUCH_GRANT or reason is Reason.LINK_MISSING
 
 
 class Links:
-    """An index of all grants and other permission-changing log entries, by id and by grantee."""
+    """The authority entries of one mesh, by id and by audience."""
 
     __slots__ = (
         "_above",
@@ -166,11 +165,7 @@ class Links:
         self._missing: dict[bytes, list[AuthorityEntry]] = {}
 
     def begin(self, entry: Entry, mesh_id: bytes) -> Genesis:
-        """
-        Read the root keys from the network's founding log entry (genesis).
-
-        Raises FormError, without changing anything, if the entry is malformed.
-        """
+        """Read the root keys from the genesis. Raises FormError without changing anything."""
         self.genesis = decode_genesis(entry.body)
         depth_max = self.genesis.limit(LIMIT_CHAIN_DEPTH, CHAIN_DEPTH_MAX)
         self.root = root_authority(mesh_id, depth_max=depth_max)
@@ -179,12 +174,10 @@ class Links:
 
     def add(self, entry: Entry) -> tuple[AuthorityEntry, list[AuthorityEntry]]:
         """
-        Store a permission-changing log entry, such as a grant or revocation.
-
-        A malformed one is stored as invalid, so that its author's log can continue.
+        Store an authority entry. A malformed one is stored as void, so its lane continues.
 
         Returns:
-            The stored entry, and the entries that need validation or revalidation, parents first.
+            The new `AuthorityEntry`, and those that need validation or revalidation, parents first.
             Cost: O(bytes of each).
         """
         act = _read(entry)
@@ -205,7 +198,7 @@ class Links:
         return act, queue
 
     def is_root(self, author: NodeKey) -> bool:
-        """Whether *author* is one of the network's root keys or its offline recovery key."""
+        """Whether *author* is a root key or the recovery key."""
         return author in self.roots or (self.genesis is not None and self.genesis.is_root(author))
 
     def granted_to(self, author: NodeKey) -> Sequence[AuthorityEntry]:
@@ -221,11 +214,7 @@ class Links:
         ]
 
     def above(self, author: NodeKey) -> Mapping[bytes, int]:
-        """
-        Map each ancestor of *author*'s grants to the depth of the shallowest one derived from it.
-
-        A grant's depth is the length of its delegation chain from a root key.
-        """
+        """Map each ancestor of a grant to *author* to the lowest rank of such a grant."""
         return self._above.get(author, {})
 
     def ranks_of(self, author: NodeKey) -> list[int]:
@@ -236,7 +225,7 @@ class Links:
         return sorted({ROTATION_RANK, 0, *ranks} if self.is_root(author) else ranks)
 
     def cuts(self) -> list[AuthorityEntry]:
-        """Return the valid log entries that revoke a grant, in arrival order."""
+        """Return the valid entries that revoke a grant, in arrival order."""
         return [act for act in self._cuts if act.counts]
 
     def issued_under(self, grant_id: bytes) -> Sequence[AuthorityEntry]:
@@ -244,15 +233,11 @@ class Links:
         return self._by_leaf.get(grant_id, ())
 
     def invited_by(self, author: NodeKey) -> list[tuple[NodeKey, list[AuthorityEntry]]]:
-        """Return the keys of the invitation tickets *author* issued, sorted, with their grants."""
+        """Return the keys of the tickets *author* issued, sorted, with their grants."""
         return sorted(self._invited.get(author, {}).items())
 
     def invitations(self, author: NodeKey, audience: NodeKey) -> Sequence[AuthorityEntry]:
-        """
-        Return the grants that *author* issued to the public key *audience* of an invitation.
-
-        Each invitation ticket contains its own key pair, with which its bearer admits a new node.
-        """
+        """Return the grants with which *author* invited one join key."""
         return self._invited[author][audience]
 
     def audiences(self) -> tuple[NodeKey, ...]:
@@ -276,7 +261,7 @@ class Links:
 
     @property
     def needs_quorum(self) -> bool:
-        """Whether the network needs several root keys to sign, so one alone has no permissions."""
+        """Whether several root keys must sign, so that one alone has no authority."""
         return self.genesis is not None and self.genesis.m > 1
 
     def _resolve(self, act: AuthorityEntry) -> None:

@@ -89,7 +89,7 @@ NS_APPROVAL: Final = 4
 NS_SELF: Final = 5
 NS_CONFIG: Final = 6
 
-#: How claims on a Worknode are decided: by each node locally, or by a consensus group.
+#: How claims on an item are decided: by each node locally, or by a consensus group.
 MODE_AP: Final = 0
 MODE_CONSENSUS: Final = 1
 
@@ -99,13 +99,7 @@ WireDot: TypeAlias = tuple[int, int]
 
 @frozen
 class Create:
-    """
-    An operation that creates a tree item, such as a task, under *parent*.
-
-    The item's id is a hash of *parent*, *key_class* and *key*. *key* tells it from its siblings:
-    either the author's public key and a nonce, or a name that any node may use, as *key_class*
-    says.
-    """
+    """Creates the op's item, whose id is the hash of *parent*, *key_class* and *key*."""
 
     parent: WorknodeId
     key_class: int
@@ -118,11 +112,7 @@ class Create:
 
 @frozen
 class Move:
-    """
-    An operation that moves a tree item to position *pos* under *parent*.
-
-    Moving an item under the special trash parent archives it.
-    """
+    """Moves the op's item to position *pos* under *parent*. Moving to the trash archives it."""
 
     parent: WorknodeId
     pos: bytes
@@ -130,7 +120,7 @@ class Move:
 
 @frozen
 class Register:
-    """An operation that sets a last-writer-wins field of a tree item."""
+    """Sets a last-writer-wins field."""
 
     ns: int
     name: str
@@ -139,11 +129,7 @@ class Register:
 
 @frozen
 class MultiValue:
-    """
-    An operation that sets a field that keeps all concurrently written values.
-
-    *kills* identifies the earlier writes that it replaces.
-    """
+    """Sets a field that keeps all concurrent values, replacing the values *kills*."""
 
     ns: int
     name: str
@@ -153,11 +139,7 @@ class MultiValue:
 
 @frozen
 class SetAdd:
-    """
-    An operation that adds *value* to an observed-remove set.
-
-    *kills* identifies the earlier additions that the author saw and that this one replaces.
-    """
+    """Adds *value* to a set, replacing *kills*, the earlier adds that the author saw."""
 
     ns: int
     name: str
@@ -167,11 +149,7 @@ class SetAdd:
 
 @frozen
 class SetRemove:
-    """
-    An operation that removes a value from an observed-remove set.
-
-    *kills* identifies the additions to undo. Additions that the author has not seen survive.
-    """
+    """Removes the adds *kills* from a set. Adds that the author has not seen survive."""
 
     ns: int
     name: str
@@ -189,7 +167,7 @@ class Increment:
 
 @frozen
 class Append:
-    """An operation that appends *value* to an append-only list field, such as comments."""
+    """Appends *value* to an append-only list, such as comments."""
 
     ns: int
     name: str
@@ -218,7 +196,7 @@ class Claim:
 
 @frozen
 class Release:
-    """An operation that gives up claims on a task. *kills* identifies the claim operations."""
+    """Releases the claims *kills*."""
 
     kills: tuple[WireDot, ...]
 
@@ -234,11 +212,7 @@ class Result:
 
 @frozen
 class Reserved:
-    """
-    A placeholder for an operation type that is reserved for later releases and has no effect.
-
-    The only such type is `attest`, whose two *fields* are an integer verdict and a value.
-    """
+    """The op `attest`, whose *fields* are an integer verdict and a value. Reserved; no effect."""
 
     code: int
     fields: tuple[Value, ...]
@@ -264,10 +238,9 @@ Payload: TypeAlias = (
 @frozen
 class Op:
     """
-    One validated operation of a log entry: a single change to the tree item *node*.
+    A well-formed operation on the item *node*. Its dots are still relative to the entry.
 
-    References to other operations are still relative to the entry. The operation's timestamp is the
-    entry's minus *age*; if that is negative, the operation has no effect.
+    Its timestamp is the entry's minus *age*; if that is negative, the operation has no effect.
     """
 
     code: int

@@ -27,7 +27,7 @@ OWN: Final = 4096
 
 #: Every bit that this version defines. A grant may carry others, which are ignored.
 ALL: Final = 8191
-#: The default permissions of an invitation.
+#: The default permissions of a ticket.
 MEMBER: Final = READ | COMMENT | WRITE | CREATE | CLAIM | DELEGATE | ARCHIVE | OWN
 
 _NAMES: Final = (

@@ -37,11 +37,7 @@ _CHECKED_MAX: Final = 4_096
 
 @frozen
 class Voters:
-    """
-    The nodes whose majority decides who may claim a task, by public key.
-
-    *lot* is a random id that ties their signatures to this one task.
-    """
+    """The keys of a task's voters, and the random *lot* that ties their signatures to it."""
 
     lot: bytes
     keys: tuple[NodeKey, ...]
@@ -61,11 +57,7 @@ class Voters:
         return needed == 0
 
     def encode(self) -> bytes:
-        """
-        Serialize the keys of the nodes whose majority decides who may claim a task.
-
-        They are preceded by the random id that ties their signatures to this task.
-        """
+        """Serialize it for storage in a field of the exclusive task."""
         return self.lot + b"".join(self.keys)
 
     @classmethod
@@ -92,37 +84,24 @@ class Voters:
 
 @frozen
 class Permit:
-    """
-    A quorum certificate that awards an exclusive task to one agent.
-
-    An exclusive task must never run twice at once. It names a group of nodes when it is created,
-    and a claim is valid only with the signatures of a majority of them.
-    """
+    """The signatures of a majority of the voters that award an exclusive task to one agent."""
 
     index: int
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """
-        Serialize this proof that a majority of nodes awarded a task to one agent.
-
-        It is stored in a field of the task, so that any node can verify the claim.
-        """
+        """Serialize it for storage in a field of the exclusive task."""
         return encode_body((self.index, self.signatures), "permit")
 
     @classmethod
     def decode(cls, data: bytes) -> Permit:
-        """
-        Deserialize the proof that a majority of nodes awarded a task to one agent.
-
-        Raises FormError if it is malformed.
-        """
+        """Decode the output of `encode`. Raises FormError."""
         index, pairs = decode_body(data, 2, "permit")
         return cls(unsigned(index, "permit index", least=1), read_signatures(pairs))
 
 
 def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
-    """Decode the (public key, signature) pairs of a quorum certificate. Raises FormError."""
+    """Decode the (public key, signature) pairs of a permit. Raises FormError."""
     signatures = []
     for pair in array(pairs, "permit signatures", least=1, most=VOTERS_MAX):
         key, signature = record(pair, 2, "permit signature")
@@ -137,23 +116,16 @@ def read_signatures(pairs: Value) -> tuple[tuple[NodeKey, bytes], ...]:
 
 
 def statement(lot: bytes, holder: NodeKey, session: bytes, index: int) -> bytes:
-    """
-    Return the bytes that a majority of nodes must sign to award a task to one agent.
-
-    *lot* identifies the task, *holder* the agent's node and *session* the agent. *index* is the
-    decision's position in the consensus log.
-    """
+    """Return the bytes that voters sign: decision *index* gives the task *lot* to an agent."""
     return DOMAIN_PERMIT + lot + holder + session + index.to_bytes(8, "big")
 
 
 @lru_cache(maxsize=_CHECKED_MAX)
 def verify_permit(voters: bytes, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
     """
-    Verify that a majority of *voters* signed a certificate awarding a task to an agent.
+    Return the index of a permit that a majority signed for this agent, else None.
 
-    The agent is *session* on the node *holder*. Returns the decision's position in the consensus
-    log, or None if the certificate is invalid. Never raises. Cost: 55 µs per signature, then
-    cached.
+    Never raises. Cost: 55 µs per signature, then cached.
     """
     try:
         group, certificate = Voters.decode(voters), Permit.decode(permit)

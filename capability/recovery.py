@@ -49,7 +49,7 @@ def recovery_key(code: str) -> SeedSigner:
 
 
 def recovery_of(public: bytes) -> bytes:
-    """Return the hash of the recovery public key, as stored in the network's founding log entry."""
+    """Return the commitment to the recovery key that a genesis stores."""
     return digest(DOMAIN_RECOVERY, public)
 
 

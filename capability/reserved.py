@@ -69,11 +69,10 @@ __all__ = [
 @frozen
 class Cut:
     """
-    A revocation of the grant *target*, with the last entry of each author that stays valid.
+    A revocation of the grant *target*; *rows* are the last entries that stay valid.
 
-    *rows* lists those entries. For an unlisted author, nothing written under the grant stays valid.
-    *base_pins* is reserved for ids of earlier records whose lists this one extends; a revocation
-    that uses it is not yet accepted.
+    For an unlisted author, nothing written under the grant stays valid. *base_pins* is reserved for
+    pins whose rows this cut extends; a cut that uses it is not yet accepted.
     """
 
     target: bytes
@@ -111,12 +110,7 @@ def decode_cut(body: bytes) -> Cut:
 
 @frozen
 class Adoption:
-    """
-    A range of *author*'s log entries that another member vouches for with its own grant.
-
-    This keeps them valid although, for example, the author's grant was revoked. *tip* is the id of
-    the last one.
-    """
+    """A range of *author*'s data lane to adopt, on the branch that ends at *tip*."""
 
     author: NodeKey
     first_seq: int
@@ -126,12 +120,7 @@ class Adoption:
 
 @frozen
 class Adopt:
-    """
-    A record in which a member vouches for ranges of other authors' log entries.
-
-    They are then checked against the signer's permissions, so useful work survives when its
-    author's grant is revoked or has expired. The signer must have authority over the authors.
-    """
+    """The body of an adoption: ranges of entries to validate under the adopter's grant."""
 
     ranges: tuple[Adoption, ...]
 
@@ -159,21 +148,13 @@ def _adopt(value: Value) -> Adopt:
 
 
 def decode_adopt(body: bytes) -> Adopt:
-    """
-    Decode a record in which a member vouches for other authors' log entries.
-
-    Such a record keeps the entries valid although, for example, their authors were revoked.
-    """
+    """Decode the body of an adoption."""
     return _adopt(decode_body(body, None, "adopt"))
 
 
 @frozen
 class Rotate:
-    """
-    A record that replaces the network's root keys, signed by a key that was kept offline.
-
-    That is the recovery key, whose hash was published in the network's founding entry.
-    """
+    """New root keys, signed by the recovery key to which the genesis committed."""
 
     roots: tuple[NodeKey, ...]
     m: int
@@ -197,17 +178,13 @@ def _rotate(value: tuple[Value, ...]) -> Rotate:
 
 
 def decode_rotate(body: bytes) -> Rotate:
-    """Decode a key rotation: the log entry that replaces the network's root keys."""
+    """Decode the body of a rotation."""
     return _rotate(decode_body(body, 4, "rotate"))
 
 
 @frozen
 class Rules:
-    """
-    A log entry that announces a new version of the rules for which entries are valid.
-
-    This entry type is reserved for later releases. Nodes store it, but it has no effect.
-    """
+    """Reserved for announcing a version of the validation rules. Stored, but without effect."""
 
     version: int
 
@@ -216,20 +193,16 @@ class Rules:
 
 
 def decode_rules(body: bytes) -> Rules:
-    """
-    Decode a log entry that announces a new version of the rules for which entries are valid.
-
-    This entry type is reserved for later releases and has no effect yet.
-    """
+    """Decode the body of a `Rules` entry."""
     return Rules(unsigned(decode_body(body, 1, "rules")[0], "rules version"))
 
 
 @frozen
 class Quorum:
     """
-    A permission change signed by several root keys. Reserved; no release issues it.
+    An authority entry signed by several root keys. Reserved; no release issues it.
 
-    In a network that requires several root signatures, only such an entry has root permissions.
+    If the genesis requires several root signatures, only such an entry has a root's authority.
     """
 
     inner_kind: int
@@ -263,17 +236,13 @@ def _quorum(value: tuple[Value, ...]) -> Quorum:
 
 
 def decode_quorum(body: bytes) -> Quorum:
-    """Decode a log entry signed by several root keys, leaving the record inside it undecoded."""
+    """Decode an entry signed by several root keys, leaving the record inside it undecoded."""
     return _quorum(decode_body(body, 3, "quorum"))
 
 
 @frozen
 class Checkpoint:
-    """
-    A signed hash of the replicated state at the log positions *rows*. Reserved for later use.
-
-    *fold* is the version of the algorithm that computed the state from the logs.
-    """
+    """Reserved: a signed state hash at the heads *rows*, computed by version *fold*."""
 
     rows: tuple[PinRow, ...]
     state_hash: bytes
@@ -294,7 +263,7 @@ def _checkpoint(value: tuple[Value, ...]) -> Checkpoint:
 
 
 def decode_checkpoint(body: bytes) -> Checkpoint:
-    """Decode a checkpoint, a reserved type of log entry with a signed hash of the state."""
+    """Decode the body of a checkpoint."""
     return _checkpoint(decode_body(body, 3, "checkpoint"))
 
 
@@ -302,11 +271,7 @@ ReservedBody: TypeAlias = Cut | Adopt | Rotate | Rules | Quorum | Checkpoint
 
 
 def decode_reserved(kind: int, body: bytes) -> ReservedBody:
-    """
-    Decode an administrative log entry, such as a revocation or key rotation, by its type.
-
-    Raises FormError if the body is malformed or *kind* is not an administrative type.
-    """
+    """Decode a body of any kind in this module. Raises FormError, also for other kinds."""
     decode = _DECODERS.get(kind)
     if decode is None:
         raise FormError(f"cannot decode log entry type {kind}: it is not an administrative type")

@@ -28,10 +28,9 @@ __all__ = ["Revalidation", "find_ends"]
 @define
 class Revalidation:
     """
-    One pass that rechecks which log entries are authorized after permissions changed.
+    One revalidation pass, after a cut, a rotation or a new choice of branch.
 
-    The cause is a revocation, a key rotation, or a change in which of an author's conflicting log
-    histories is valid. `Ledger` creates one per change and runs it once.
+    `Ledger` creates one per change and runs it once.
     """
 
     validator: Validator
@@ -48,11 +47,10 @@ class Revalidation:
 
     def run(self, keys: Iterable[LaneKey], acts: Iterable[AuthorityEntry]) -> None:
         """
-        Recheck whether the log entries *acts*, and all that depend on them, are authorized.
+        Revalidate the entries that depend on these forked lanes, and the entries *acts*.
 
-        *keys* are logs with conflicting histories in which a different history may now be the valid
-        one; their entries are rechecked too. So are entries that rely on a grant whose revocations
-        have changed since the last pass. Cost: O(entries rechecked + their dependents).
+        Also revalidates the entries under grants whose cuts have changed since the last pass. Cost:
+        O(entries after a re-resolved fork + entries under those grants + their dependents).
         """
         self._apply_rotation()
         self._apply_revocations()
@@ -76,12 +74,7 @@ class Revalidation:
             heappush(self._due, (rank, isinstance(item, bytes), item))
 
     def _touch(self, key: LaneKey, *, above: int) -> None:
-        """
-        Schedule a new decision on which of the conflicting histories in the log *key* is valid.
-
-        A member's decision binds only authors further down the delegation chain, so only entries
-        whose chain has more than *above* grants are affected.
-        """
+        """Schedule a forked lane's branch to be selected again for ranks above *above*."""
         self.touched.add(key)
         self.validator.forget_beyond(key, above)
         # How far a cut extends past a fork depends on the selected branch.
@@ -111,7 +104,7 @@ class Revalidation:
                 self._touch(key, above=act.rank)
 
     def _apply_rotation(self) -> None:
-        """Schedule the root keys' log entries for revalidation if the key rotation has changed."""
+        """Schedule the root keys' entries for revalidation if the key rotation has changed."""
         validator = self.validator
         if not validator.rotation.take_changed():
             return
@@ -130,11 +123,7 @@ class Revalidation:
                 validator.ends.refresh(root, log, 1, log.height)
 
     def _apply_revocations(self) -> None:
-        """
-        Schedule revalidation of log entries under grants whose revocations changed.
-
-        Grants delegated from those grants are included.
-        """
+        """Schedule the entries under grants whose cuts changed, and under their descendants."""
         acts = self.validator.links.acts
         queue = [acts[target] for target in sorted(self.validator.cuts.take_changed())]
         for act in queue:
@@ -144,7 +133,7 @@ class Revalidation:
             queue += [b for b in self.validator.links.issued_under(act.id) if b.confers is not None]
 
     def _schedule_under(self, grant: AuthorityEntry) -> None:
-        """Schedule revalidation of every log entry that was written under this grant."""
+        """Schedule every entry that cites this grant."""
         self.leaves.add(grant.id)
         for child in self.validator.links.issued_under(grant.id):
             self._push(child.rank, child.id)
@@ -154,12 +143,7 @@ class Revalidation:
             self._touch(key, above=rank)
 
     def _affected_entries(self, key: LaneKey, rank: int) -> Iterator[AuthorityEntry]:
-        """
-        Yield the entries to recheck when another of a log's conflicting histories may have won.
-
-        Only entries authorized through exactly *rank* successive grants from a root key are
-        yielded.
-        """
+        """Yield the entries of this rank after the fork whose validity may have changed."""
         validator = self.validator
         lane = validator.lanes[key]
         fork_seq = lane.fork_seq
@@ -180,12 +164,7 @@ class Revalidation:
     def _between(
         self, key: LaneKey, lane: Lane, old: BranchChoice, new: BranchChoice, rank: int
     ) -> Iterator[bytes]:
-        """
-        Yield the ids of entries whose validity may change when a log's fork is decided again.
-
-        Of the log's conflicting histories, *old* was the valid one before, and *new* is now. Cost:
-        O(ids + branch).
-        """
+        """Yield the entries that only the old or new branch validates. Cost: O(ids + branch)."""
         assert lane.fork_seq is not None
         common = _common(lane, old, new, lane.fork_seq - 1)
         low, high = common, 0
@@ -203,13 +182,11 @@ def find_ends(
     validator: Validator, leaves: Iterable[bytes], settled: Iterable[LaneKey]
 ) -> dict[LaneKey, tuple[int, int]]:
     """
-    Return the logs whose cutoff moved because the validity of the grants *leaves* changed.
+    Return the data lanes whose end moved because the validity of the grants *leaves* changed.
 
-    An author's data writes are cut off after too many unauthorized ones. Each log comes with the
-    earlier and the later position; entries outside that range keep their validity.
-
-    Also includes logs with unauthorized entries that another member vouches for (adopts), if those
-    adoptions changed or the log is in *settled*, the logs whose forks were decided again.
+    Each comes with the seqs of the earlier and the later end; entries outside that range keep their
+    verdict. Also includes lanes with adopted entries, if the adoptions changed or the lane's fork
+    was *settled* again.
     """
     by_author: dict[NodeKey, dict[bytes, bool | None]] = {}
     for act in map(validator.links.acts.__getitem__, leaves):
@@ -242,9 +219,9 @@ def find_ends(
 
 def _common(lane: Lane, old: BranchChoice, new: BranchChoice, child: int) -> int:
     """
-    Return a position up to which two histories of a forked log are identical.
+    Return a seq up to which two branches of a forked lane agree.
 
-    If neither is a prefix of the other, returns *child*, the last position before the fork.
+    If neither is a prefix of the other, that is *child*, the last seq before the fork.
     """
     shorter, longer = old.path, new.path
     if shorter is None or longer is None:

@@ -26,7 +26,7 @@ __all__ = ["Rotation"]
 
 @define(eq=False)
 class Rotation:
-    """Tracks whether, and in which log entry, the offline recovery key replaced the root keys."""
+    """Tracks whether, and in which entry, the offline recovery key replaced the root keys."""
 
     links: Links
     act: AuthorityEntry | None = None
@@ -36,7 +36,7 @@ class Rotation:
     _tips: set[bytes] = field(factory=set)
 
     def add(self, act: AuthorityEntry) -> None:
-        """Index a log entry that replaces the network's root keys, whether or not it is valid."""
+        """Index a rotation, whether or not it is valid."""
         if act.rotate is not None:
             self._entries.append(act)
             ends = (tip for row in act.rows.values() for tip in (row.auth, row.data))
@@ -57,7 +57,7 @@ class Rotation:
         return has_changed
 
     def is_retired_root(self, author: NodeKey) -> bool:
-        """Whether *author* is one of the network's root keys and was replaced by a key rotation."""
+        """Whether *author* is a root key that a rotation has replaced."""
         return self.act is not None and author in self.links.roots
 
     def is_tip(self, entry_id: bytes) -> bool:
@@ -78,12 +78,7 @@ class Rotation:
     def choice(
         self, key: LaneKey, lane: Lane, fork_seq: int, covers: Callable[[Path], bool]
     ) -> BranchChoice:
-        """
-        Choose the valid history among conflicting ones signed by a root key that was replaced.
-
-        The record that replaced the key names the last valid entry in each of the key's logs. The
-        history that leads to that entry wins.
-        """
+        """Resolve a replaced root key's fork to the branch that the rotation names."""
         tip = self.tip(key)
         if tip is None or tip[0] < fork_seq or not lane.holds(*tip):
             return BranchChoice()

@@ -29,33 +29,19 @@ _SEATS_MAX: Final = 4_096
 
 @frozen
 class Succession:
-    """
-    A signed handover of the right to decide who may claim a task, to the nodes *keys*.
-
-    An exclusive task is awarded by a majority of a fixed group of nodes, so that it never runs
-    twice at once. That majority signs a handover to replace the group, for example when a node
-    leaves. *index* is the handover's position in the outgoing group's consensus log.
-    """
+    """The voters' signed decision, number *index*, to hand a task over to the voters *keys*."""
 
     index: int
     keys: tuple[NodeKey, ...]
     signatures: tuple[tuple[NodeKey, bytes], ...]
 
     def encode(self) -> bytes:
-        """
-        Serialize this signed change of the nodes that decide who may claim a task.
-
-        It is stored in a field of the task.
-        """
+        """Serialize it for storage in a field of the exclusive task."""
         return encode_body((self.index, self.keys, self.signatures), "succession")
 
     @classmethod
     def decode(cls, data: bytes) -> Succession:
-        """
-        Deserialize a signed change of the nodes that decide who may claim a task.
-
-        Raises FormError if it is malformed.
-        """
+        """Decode the output of `encode`. Raises FormError."""
         index, keys, pairs = decode_body(data, 3, "succession")
         return cls(
             unsigned(index, "succession index", least=1),
@@ -65,7 +51,7 @@ class Succession:
 
 
 def read_voters(value: Value) -> tuple[NodeKey, ...]:
-    """Decode the sorted public keys of a consensus group's voting nodes. Raises FormError."""
+    """Decode the keys of a group of voters. Raises FormError."""
     listed = array(value, "voters", least=1, most=VOTERS_MAX)
     keys = tuple(NodeKey(fixed(key, PUBLIC_BYTES, "voter")) for key in listed)
     ascending(keys, "voters")
@@ -73,12 +59,7 @@ def read_voters(value: Value) -> tuple[NodeKey, ...]:
 
 
 def statement(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
-    """
-    Return the bytes to sign so that the nodes *keys* decide from now on who may claim a task.
-
-    A majority of the nodes that have decided it so far must sign. *lot* identifies the task, and
-    *index* is the handover's position in their consensus log.
-    """
+    """Return the bytes that voters sign to hand the task *lot* over to *keys*."""
     return DOMAIN_SUCCESSION + _change(lot, index, keys)
 
 
@@ -89,10 +70,10 @@ def _change(lot: bytes, index: int, keys: Iterable[NodeKey]) -> bytes:
 @frozen
 class Seat:
     """
-    A group of nodes whose majority decides, or once decided, who may claim an exclusive task.
+    One group of a task's voters, current or past.
 
-    The group is replaced when, for example, one of its nodes leaves. *base* is the sum of the log
-    positions of the earlier handovers; this group's attempt numbers are offset by it.
+    *base* is the sum of the indexes of the earlier handovers; it offsets this group's attempt
+    numbers.
     """
 
     voters: bytes
@@ -100,11 +81,7 @@ class Seat:
 
     @property
     def lot(self) -> bytes:
-        """
-        The id under which the nodes that decide who may claim a task record their decisions.
-
-        It is unique to this task and group, so their signatures are valid for no other.
-        """
+        """The id under which these voters know the task, unique to the task and the seat."""
         return self.voters[:WORKNODE_BYTES]
 
     @property
@@ -116,12 +93,7 @@ class Seat:
             return ()
 
     def allows(self, permit: bytes, holder: NodeKey, session: bytes) -> int | None:
-        """
-        Verify that a majority of this group of nodes signed *permit*, awarding an agent a task.
-
-        The agent is *session* on the node *holder*. Returns the number of its attempt at the task,
-        or None if the permit is invalid.
-        """
+        """Return the attempt number that a permit gives *holder*; None if invalid."""
         index = verify_permit(self.voters, permit, holder, session)
         return None if index is None else self.base + index
 
@@ -129,15 +101,13 @@ class Seat:
 @lru_cache(maxsize=_SEATS_MAX)
 def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
     """
-    Return each group of nodes that has decided who may claim a task, the current one last.
-
-    A group hands over to a new one when, for example, one of its nodes leaves.
+    Return a task's successive groups of voters, ending with the current one. Never raises.
 
     Args:
-        voters: The group named when the task was created.
-        successions: The stored handovers from one group to the next, from any author.
+        voters: The voters named when the task was created.
+        successions: The stored successions, from any author.
 
-    Never raises. Cost: 55 µs per signature, then cached.
+    Cost: 55 µs per signature, then cached.
     """
     groups, remaining = [Seat(voters)], {*successions}
     while remaining and len(groups) <= SUCCESSIONS_MAX:
@@ -152,11 +122,7 @@ def seats(voters: bytes, successions: tuple[bytes, ...]) -> tuple[Seat, ...]:
 
 
 def _next(seat: Seat, data: bytes) -> Seat | None:
-    """
-    Return the nodes that next decide who may claim a task, after the current group *seat*.
-
-    Returns None unless *data* is a handover record signed by a majority of the current group.
-    """
+    """Return the next group of voters, if *data* is a handover that this group has signed."""
     try:
         group, succession = Voters.decode(seat.voters), Succession.decode(data)
     except FormError:

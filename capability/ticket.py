@@ -68,11 +68,10 @@ _ASK_FOR_NEW: Final = "ask your inviter for a new ticket"
 @frozen
 class Ticket:
     """
-    An invitation that lets a new node join the network.
+    The contents of a ticket.
 
-    `exp_ms` and `addresses` are unsigned hints; only the signed *grant* is binding. *chain* holds
-    encoded log entries: the network's founding entry, the grants that lead to *inviter*, and the
-    grant to the invitation's own key.
+    `exp_ms` and `addresses` are unsigned hints; only the join *grant* is binding. *chain* holds
+    encoded entries: the genesis, the grants that lead to *inviter*, and the join grant.
     """
 
     mesh: bytes
@@ -85,7 +84,7 @@ class Ticket:
     chain: tuple[bytes, ...] = field(repr=False)
 
     def encode(self) -> str:
-        """Return the invitation as pasteable text. Raises TicketError if a field is too large."""
+        """Return the ticket as pasteable text. Raises TicketError if a field is too large."""
         value = (
             _VERSION,
             self.mesh,
@@ -108,17 +107,13 @@ class Ticket:
         return TICKET_PREFIX + coded.decode().rstrip("=").lower()
 
     def signer(self) -> SeedSigner:
-        """
-        Return the invitation's signing key, which grants the new node its membership.
-
-        The key also signs the proof that the node possesses the invitation.
-        """
+        """The join key, which signs the new member's grant and the join proof."""
         return SeedSigner(self.seed)
 
 
 def decode_ticket(words: str) -> Ticket:
     """
-    Decode an invitation ticket's text without verifying it, ignoring whitespace and case.
+    Decode a ticket's text without verifying it, ignoring whitespace and case.
 
     Raises:
         TicketError: The text is invalid. The message says why and what to do.
@@ -212,12 +207,12 @@ def _fields(value: tuple[Value, ...]) -> Ticket:
 @frozen
 class TicketFacts:
     """
-    What a verified invitation ticket proves by itself: who issued which grants.
+    What a verified ticket proves by itself: who issued which grants.
 
     The admitting node must still check that no grant was revoked or exceeds its parent.
 
     Attributes:
-        entries: The network's founding log entry, the inviter's grants, and the ticket's grant.
+        entries: The genesis, the inviter's grants, and the ticket's grant.
         exp_ms: The ticket admits no member at or after this time.
         uses: How many members the ticket may admit; None if unlimited.
     """
@@ -232,13 +227,13 @@ class TicketFacts:
 
 def verify_ticket(ticket: Ticket, *, by: Verify = verify) -> TicketFacts:
     """
-    Check that an invitation's signed grants lead from the network's root key to its own key.
+    Check that a ticket's grants lead from a root key to its join key.
 
-    Cost: 55 µs per log entry in the ticket.
+    Cost: 55 µs per entry in the ticket.
 
     Raises:
-        TicketError: The grants belong to another network, have a gap, or end at another key.
-        SignatureRefused: One of the log entries is not signed by its author.
+        TicketError: The grants belong to another mesh, have a gap, or end at another key.
+        SignatureRefused: One of the entries is not signed by its author.
     """
     try:
         entries = tuple(decode_entry(data) for data in ticket.chain)
@@ -322,7 +317,7 @@ def _proof(mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey) -> bytes:
 def join_proof(
     signer: Signer, *, mesh_id: bytes, handshake_hash: bytes, node_key: NodeKey
 ) -> bytes:
-    """Sign a proof that the node *node_key* possesses an invitation, bound to one connection."""
+    """Sign a proof that the node *node_key* possesses a ticket, bound to one connection."""
     return signer.sign(_proof(mesh_id, handshake_hash, node_key))
 
 
@@ -335,11 +330,7 @@ def verify_join_proof(
     node_key: NodeKey,
     by: Verify = verify,
 ) -> None:
-    """
-    Raise SignatureRefused unless *signature* proves possession of an invitation's key.
-
-    The proof must be for the node *node_key* and the connection with this handshake hash.
-    """
+    """Raise SignatureRefused unless the join key signed for this node and channel."""
     if not by(join_key, _proof(mesh_id, handshake_hash, node_key), signature):
         raise SignatureRefused(
             f"the node {node_key.hex()[:8]} did not prove that it has the invitation ticket "

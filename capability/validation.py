@@ -36,7 +36,7 @@ _COUNTS = (Verdict.COUNTS, Reason.COUNTS)
 
 @define(eq=False)
 class Validator:
-    """Decides whether a stored log entry is valid, given the grants, revocations and forks."""
+    """Decides whether a stored entry is valid, given the grants, revocations and forks."""
 
     mesh_id: bytes
     links: Links
@@ -70,7 +70,7 @@ class Validator:
         self.rotation = Rotation(self.links)
 
     def introduced(self, author: NodeKey) -> bool:
-        """Whether *author* is a root key or has a valid grant, so its log entries are accepted."""
+        """Whether *author* is a root key or has a valid grant."""
         return author in self.valid_grant_counts or self.links.is_root(author)
 
     def take_changed_authors(self) -> tuple[set[NodeKey], set[NodeKey]]:
@@ -80,24 +80,14 @@ class Validator:
         return changed
 
     def fork(self, key: LaneKey, lane: Lane) -> int | None:
-        """
-        Return the position at which an author signed conflicting log entries, or None.
-
-        A conflict is ignored if it lies beyond the point from which the log's entries are rejected
-        anyway, because too many unauthorized ones precede it.
-        """
+        """Return the seq at which a lane forks; None if it does not, or ended earlier."""
         if lane.fork_seq is None:
             return None
         end = self.end(key, lane)
         return lane.fork_seq if end is None or lane.fork_seq <= end else None
 
     def end(self, key: LaneKey, lane: Lane) -> int | None:
-        """
-        Return the position after which all of an author's data writes are rejected, or None.
-
-        That is where its log reached the limit on unauthorized entries. The author's separate log
-        of permission changes has no such limit.
-        """
+        """Return the seq at which a data lane ended, or None. An authority lane has no such end."""
         return self.ends.of(key[0], lane) if key[1] == LANE_DATA else None
 
     def _is_dead(self, author: NodeKey, hlc: int, leaf: bytes, seq: int) -> bool:
@@ -120,24 +110,14 @@ class Validator:
         return (Verdict.VOID, Reason.EXPIRED) if stamp_ms >= authority.exp_ms else authority
 
     def validate(self, header: Header, entry_id: bytes, lane: Lane) -> tuple[Verdict, Reason]:
-        """
-        Return whether a stored log entry is valid, and why.
-
-        An entry that its author's grant does not allow is still valid if a member with authority
-        over the author vouches for (adopts) it.
-        """
+        """Return whether a stored entry is valid, by its author's grant or by adoption, and why."""
         result = self.validate_own_authority(header, entry_id, lane)
         if result[0] is Verdict.COUNTS or not self.adopter(header, entry_id, lane):
             return result
         return Verdict.COUNTS, Reason.ADOPTED
 
     def adopter(self, header: Header, entry_id: bytes, lane: Lane) -> Authority | None:
-        """
-        Return the permissions of the member, if any, that vouches for another's log entry.
-
-        A member can sign a record that puts entries under its own grant, so that they stay valid
-        although their author's grant was revoked.
-        """
+        """Return the adopter's authority for a data entry that is otherwise invalid."""
         key = (header.author, header.lane)
         if not self.adoptions or header.lane != LANE_DATA or not self.requires(header, entry_id):
             return None
@@ -149,11 +129,7 @@ class Validator:
     def validate_own_authority(
         self, header: Header, entry_id: bytes, lane: Lane
     ) -> tuple[Verdict, Reason]:
-        """
-        Validate a log entry against its author's own grant, revocations and any fork.
-
-        Ignores that another member may have vouched for the entry, which overrides a revocation.
-        """
+        """Validate an entry against its author's own grant, cuts and forks, ignoring adoptions."""
         if entry_id == self.mesh_id:
             return _COUNTS
         authority = self.granted(header.author, header.hlc, header.leaf)
@@ -184,7 +160,7 @@ class Validator:
     def _cutoff(
         self, cuts: Iterable[AuthorityEntry], authority: Authority, key: LaneKey, lane: Lane
     ) -> int:
-        """Return the last position in an author's log that is still valid under a revoked grant."""
+        """Return the last position in a lane that is still valid under a revoked grant."""
         at = authority.leaf, key[1]
         if (cutoff := self.cutoffs.get(at)) is None:
             tips = (cut.tip(*key) for cut in cuts)
@@ -194,10 +170,10 @@ class Validator:
 
     def _up_to(self, tip: Tip, key: LaneKey, lane: Lane, rank: int) -> int:
         """
-        Return the last position that an author's log shares with the history that ends at *tip*.
+        Return the last seq that a lane shares with the branch that ends at *tip*.
 
-        Entries on a losing side of a fork, or past the limit on unauthorized entries, are ignored.
-        Only some replicas store those, and all must get the same result.
+        Entries on a losing branch, or past the lane's end, are ignored. Only some replicas store
+        those, and all must get the same result.
         """
         seq, entry_id = tip
         fork_seq = self.fork(key, lane)
@@ -212,13 +188,7 @@ class Validator:
         return seq if is_on else fork_seq - 1
 
     def choice(self, key: LaneKey, lane: Lane, rank: int = CHAIN_DEPTH_MAX) -> BranchChoice:
-        """
-        Return which of the conflicting histories in an author's log is valid.
-
-        Other members decide this by signing the latest entry that they saw. To avoid circular
-        dependencies, the result for entries whose delegation chain has *rank* grants uses only
-        signers with shorter chains.
-        """
+        """Return a forked lane's selected branch, using only pins and grants below *rank*."""
         memo = self.choices.setdefault(key, {})
         selected = memo.get(rank)
         if selected is None and self.rotation.is_retired_root(key[0]):
@@ -244,18 +214,18 @@ class Validator:
         return selected
 
     def forget(self, keys: Iterable[LaneKey]) -> None:
-        """Drop the cache of which conflicting history is valid, for the forked logs *keys*."""
+        """Drop the cached choice of branch for the forked lanes *keys*."""
         self.cutoffs.clear()
         for key in keys:
             self.choices.pop(key, None)
 
     def forget_beyond(self, key: LaneKey, rank: int) -> None:
         """
-        Drop the cache of which history of a forked log is valid, for chains longer than *rank*.
+        Invalidate a fork's cached resolutions for ranks above *rank*.
 
-        The result is cached per length of an entry's delegation chain, because only members with
-        shorter chains may decide it. In a log of permission changes, the results up to *rank* are
-        therefore unaffected and kept, so thousands of entries with one chain length can share one.
+        For an authority lane the resolutions up to *rank* are kept, because they depend only on
+        lower ranks. Thousands of pins of one rank then share a single resolution for their own
+        validation.
         """
         self.cutoffs.clear()
         memo = self.choices.get(key)
@@ -278,7 +248,7 @@ class Validator:
         return [act for act, conferred in self.links.held_by(author) if self.cuts.of(conferred)]
 
     def index(self, act: AuthorityEntry, resolved: Iterable[AuthorityEntry]) -> None:
-        """Index a new permission-changing log entry, and those whose missing grant it supplies."""
+        """Index a new authority entry, and those whose missing grant it supplies."""
         self.cuts.add(act)
         self.adoptions.add(act)
         self.rotation.add(act)
@@ -287,11 +257,10 @@ class Validator:
 
     def completes_cutoff(self, entry: Entry, lane: Lane) -> bool:
         """
-        Whether this entry completes a log up to the cutoff of a revocation or similar record.
+        Whether this entry completes its lane up to the tip of a cut, rotation or adoption.
 
-        The similar records are a root key's replacement, and a member vouching for another's
-        revoked entries. Earlier entries can be checked against such a record only through the hash
-        chain from this one, so its arrival can make them valid.
+        Earlier entries are checked against such a tip only through the hash chain from this one, so
+        its arrival can make them valid.
         """
         if self.rotation.is_tip(entry.id):
             return True
@@ -308,24 +277,14 @@ class Validator:
     # The required part of each lane.
 
     def pinned(self, key: LaneKey) -> Path | None:
-        """
-        Return the valid one of the conflicting histories in an author's log, or None.
-
-        Members with authority over the author decide it by signing the latest entry that they saw.
-        """
+        """Return the selected branch of a forked lane, or None."""
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None:
             return None
         return self.choice(key, lane).path
 
     def covered(self, key: LaneKey) -> tuple[int, bytes, tuple[bytes, ...]] | None:
-        """
-        Return the last entry up to which an author's log is replicated to all nodes, or None.
-
-        That is its newest entry, unless the log has conflicting histories (only the valid one is
-        replicated) or hit the limit on unauthorized entries. The result is the entry's position,
-        its id, and any proof of the conflict.
-        """
+        """Return the seq, id and fork evidence up to which a lane must be replicated, or None."""
         lane = self.lanes.get(key)
         if lane is None or lane.is_empty or not self.introduced(key[0]):
             return None
@@ -340,12 +299,7 @@ class Validator:
         return fork_seq - 1, lane.at(fork_seq - 1), lane.proof
 
     def requires(self, header: Header, entry_id: bytes) -> bool:
-        """
-        Whether a stored log entry must be replicated to all nodes.
-
-        It need not be if its author has no valid grant, if it is not on the valid side of a fork in
-        the log, or if it follows too many unauthorized entries.
-        """
+        """Whether a stored entry is in the part of its lane that every replica must have."""
         key = (header.author, header.lane)
         lane = self.lanes[key]
         if not self.introduced(header.author):
@@ -359,21 +313,15 @@ class Validator:
 
     def ended(self, key: LaneKey) -> int | None:
         """
-        Return the position after which an author's log entries are all rejected, or None.
+        Return the seq at which a lane ended; None if it is open, or forked.
 
-        That is where the log reached the limit on unauthorized entries. A log with conflicting
-        histories gives None, because the limit then applies to each history separately.
+        In a forked lane, the limit on dead entries applies to each branch separately.
         """
         lane = self.lanes.get(key)
         return None if lane is None or self.fork(key, lane) is not None else self.end(key, lane)
 
     def awaits(self, key: LaneKey, seq: int, tip: bytes) -> bool:
-        """
-        Whether entry *tip* is missing here although a member has named it to resolve a fork.
-
-        When an author signs conflicting log histories, a member with authority over it picks the
-        valid one by naming its last entry.
-        """
+        """Whether a pin selects this tip of a forked lane, but the entry is not stored yet."""
         lane = self.lanes.get(key)
         if lane is None or self.fork(key, lane) is None or lane.holds(seq, tip):
             return False
@@ -421,7 +369,7 @@ class Validator:
         return cached
 
     def validate_act(self, act: AuthorityEntry) -> bool:
-        """Validate a permission-changing log entry, and return whether its validity changed."""
+        """Validate an authority entry, and return whether its validity changed."""
         was_valid, was = act.counts, act.verdict
         if act.flaw is not None:
             act.verdict, act.reason = Verdict.VOID, act.flaw

@@ -24,10 +24,9 @@ __all__ = ["Reason", "Verdict", "caveat_reason"]
 
 class Verdict(IntEnum):
     """
-    A log entry's validation result: valid (COUNTS), invalid (VOID) or UNDECIDED.
+    An entry is valid (COUNTS), invalid (VOID), or waits for a missing link (UNDECIDED).
 
-    UNDECIDED means that a grant it depends on has not arrived. The other two results can also
-    change when more entries arrive.
+    COUNTS and VOID can still change when more entries arrive.
     """
 
     COUNTS = 0
@@ -37,7 +36,7 @@ class Verdict(IntEnum):
 
 class Reason(StrEnum):
     """
-    Why a log entry is valid or invalid; informational only.
+    Why an entry is valid or invalid; informational only.
 
     The values are keys of `refused` in `mesh status --json`, so they must not be reworded.
     """

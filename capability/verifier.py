@@ -19,7 +19,7 @@ from crdt.classes import frozen
 
 
 def data_of(entry: Entry) -> Data | None:
-    """Decode the item changes in a log entry; None if it is malformed or of another type."""
+    """Decode the body of a data entry; None if it is malformed or of another kind."""
     if entry.header.kind != KIND_DATA:
         return None
     try:
@@ -31,10 +31,10 @@ def data_of(entry: Entry) -> Data | None:
 @frozen
 class Verifier:
     """
-    The functions with which a replica decodes log entries and verifies their signatures.
+    The functions with which a replica decodes and verifies entries.
 
-    *read* decodes an entry or raises FormError. *verify* returns whether a signature is valid and
-    never raises. *data* decodes an entry's item changes, or returns None.
+    *read* raises FormError. *verify* returns whether a signature is valid and never raises. *data*
+    is `data_of` or an equivalent.
     """
 
     read: Callable[[bytes], Entry] = decode_entry
@@ -42,7 +42,7 @@ class Verifier:
     data: Callable[[Entry], Data | None] = data_of
 
     def check(self, entry: Entry | SignedHeader, mesh_id: bytes) -> None:
-        """Raise SignatureRefused unless the log entry's author signed it for this network."""
+        """Raise SignatureRefused unless the entry's author signed it for this mesh."""
         verify_entry(entry, mesh_id, by=self.verify)
 
 
