@@ -22,7 +22,7 @@ __all__ = ["CausalContext", "Dot"]
 
 @frozen(order=True)
 class Dot:
-    """The unique id of one write to a CRDT: write number *counter* (from 1) made by *replica*."""
+    """The id of one write: number *counter*, from 1, of *replica*."""
 
     replica: bytes
     counter: int
@@ -30,21 +30,21 @@ class Dot:
 
 @frozen
 class CausalContext:
-    """The immutable set of write ids (dots) that a replica has seen, stored compactly."""
+    """The immutable set of dots that a replica has seen, stored compactly."""
 
     vector: Mapping[bytes, int] = field(factory=dict)
     cloud: frozenset[Dot] = frozenset()
 
     @classmethod
     def of(cls, dots: "Iterable[Dot]") -> "CausalContext":
-        """Return the set that contains exactly the write ids *dots*."""
+        """Return the context that contains exactly *dots*."""
         return _compacted({}, dots)
 
     def __contains__(self, dot: Dot) -> bool:
         return dot.counter <= self.vector.get(dot.replica, 0) or dot in self.cloud
 
     def __iter__(self) -> "Iterator[Dot]":
-        """Yield every write id in the set, ascending. Cost: O(writes), even if stored compactly."""
+        """Yield every dot in the set, ascending. Cost: O(writes), even if stored compactly."""
         return iter(self.difference(CausalContext()))
 
     def __bool__(self) -> bool:
@@ -57,7 +57,7 @@ class CausalContext:
         return Dot(replica, max(ahead, default=seen) + 1)
 
     def join(self, other: "CausalContext") -> "CausalContext":
-        """Return the union of two sets of write ids. Cost: O(replicas + out-of-order ids)."""
+        """Return the union of two contexts. Cost: O(replicas + cloud)."""
         vector = dict(self.vector)
         for replica, counter in other.vector.items():
             if counter > vector.get(replica, 0):
@@ -65,14 +65,14 @@ class CausalContext:
         return _compacted(vector, self.cloud | other.cloud)
 
     def leq(self, other: "CausalContext") -> bool:
-        """Whether *other* has all these write ids. Cost: O(replicas + out-of-order ids)."""
+        """Whether *other* has all these dots. Cost: O(replicas + cloud)."""
         # A canonical context stores 1 .. n in its vector, so the other cloud can be ignored.
         return all(
             counter <= other.vector.get(replica, 0) for replica, counter in self.vector.items()
         ) and all(dot in other for dot in self.cloud)
 
     def difference(self, other: "CausalContext") -> "list[Dot]":
-        """Return this set's write ids that *other* lacks. Cost: O(result + out-of-order ids)."""
+        """Return the dots that *other* lacks. Cost: O(result + cloud)."""
         missing = [dot for dot in self.cloud if dot not in other]
         for replica, counter in self.vector.items():
             for number in range(other.vector.get(replica, 0) + 1, counter + 1):

@@ -36,26 +36,22 @@ Order = Callable[[int], tuple[bytes, int, bytes]]
 
 
 def dot(n: int, index: int) -> Dot:
-    """Pack a log entry's row number *n* and an operation's *index* in it into one integer id."""
+    """Pack an entry's row number *n* and an operation's *index* in it into a dot."""
     return n << DOT_INDEX_BITS | index
 
 
 def dot_entry(value: Dot) -> int:
-    """Extract the log entry's row number from a packed operation id."""
+    """Return the entry's row number of a dot."""
     return value >> DOT_INDEX_BITS
 
 
 def dot_index(value: Dot) -> int:
-    """Extract the operation's index within its log entry from a packed operation id."""
+    """Return the operation's index of a dot."""
     return value & DOT_INDEX_MASK
 
 
 def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
-    """
-    Whether the write *a* wins over *b* under last-writer-wins.
-
-    Writes are ordered by timestamp, then author, log position, entry id and index in the entry.
-    """
+    """Whether the write *a* comes after *b*, by (timestamp, author, seq, entry id, index)."""
     if a[0] != b[0]:
         return a[0] > b[0]
     first, second = order(dot_entry(a[1])), order(dot_entry(b[1]))
@@ -64,7 +60,7 @@ def later(a: tuple[int, Dot], b: tuple[int, Dot], order: Order) -> bool:
 
 @define
 class RegisterCell:
-    """A last-writer-wins register: the value, timestamp and operation id of the latest write."""
+    """A last-writer-wins register: the value, timestamp and dot of the latest write."""
 
     hlc: int = -1
     dot: Dot = -1
@@ -85,11 +81,7 @@ class RegisterCell:
 
 @define
 class DotCell:
-    """
-    Storage for a multi-value register, add-wins set or append-only list field.
-
-    It maps the id of each live write to its (timestamp, value).
-    """
+    """A multi-value register, add-wins set or append-only list: (timestamp, value) by dot."""
 
     dots: dict[Dot, tuple[int, Value]] = field(factory=dict)
     #: Tombstones: global ids of dots that were removed while absent, since a removal can arrive
@@ -98,9 +90,9 @@ class DotCell:
 
     def add(self, hlc: int, at: Dot, value: Value, name: Callable[[Dot], bytes]) -> bool:
         """
-        Add a value to the field and return True, unless its removal has already arrived.
+        Add a value and return True, unless its removal arrived first.
 
-        *name* converts the write's local id *at* to the global id by which removals refer to it.
+        *name* converts the local dot *at* to the global id by which removals refer to it.
         """
         if self.tombstones:
             key = name(at)
@@ -112,10 +104,9 @@ class DotCell:
 
     def kill(self, at: Dot | None, key: bytes) -> bool:
         """
-        Remove one written value from the field, and return whether it was present.
+        Remove the write with local dot *at* and global id *key*; return whether it was here.
 
-        *at* is the write's local id and *key* its global id. If it has not arrived yet, a tombstone
-        makes it be dropped on arrival.
+        If it has not arrived yet, a tombstone drops it on arrival.
         """
         if at is not None and self.dots.pop(at, None) is not None:
             return True
@@ -130,7 +121,7 @@ class DotCell:
 
 @define
 class CounterCell:
-    """Storage for a counter field: the sum of its increments, and how many there were."""
+    """The sum and the number of a counter's increments."""
 
     total: int = 0
     writes: int = 0
@@ -148,7 +139,7 @@ Cell = RegisterCell | DotCell | CounterCell
 
 
 def new_cell(kind: int) -> Cell:
-    """Return empty storage for a field of the CRDT type *kind*, such as register or counter."""
+    """Return an empty cell of type *kind*."""
     if kind == REGISTER:
         return RegisterCell()
     if kind == COUNTER:

@@ -20,7 +20,7 @@ __all__ = ["define", "field", "frozen"]
 
 @recursive_repr()
 def _repr(self: Any) -> str:
-    """Format an attrs instance like the `__repr__` that attrs generates, without compiling one."""
+    """Return the same repr as attrs would."""
     parts = []
     for attribute in attrs.fields(type(self)):
         if attribute.repr is not False:

@@ -45,7 +45,7 @@ class Counter(CausalLattice[DotFun]):
         return total
 
     def increment(self, *, replica: bytes, amount: int) -> "Counter":
-        """Return a delta that adds *amount*, which may be negative, to the counter."""
+        """Add *amount*, which may be negative."""
         dot = self.context.next_dot(replica)
         return Counter(DotFun({dot: encode(amount)}), CausalContext.of((dot,)))
 
@@ -79,7 +79,7 @@ class PNCounter:
         return PNCounter()
 
     def bottom(self) -> "PNCounter":
-        """Return the counter's initial state, with no increments or decrements."""
+        """The counter without increments."""
         return PNCounter()
 
     def join(self, other: "PNCounter") -> "PNCounter":

@@ -1,5 +1,5 @@
 """
-Dot stores: sets and maps whose contents are tagged with the ids (dots) of their writes.
+Dot stores: sets and maps whose contents are tagged with dots.
 
 Together with a causal context, a store needs no tombstones: a dot that is in the context but not in
 the store was removed. Every join in this module applies that rule. Values and keys are stored in
@@ -28,7 +28,7 @@ __all__ = ["CausalLattice", "DotFun", "DotMap", "DotSet", "DotStore"]
 
 
 class DotStore(Protocol):
-    """A CRDT's contents, tagged with the ids (dots) of their writes. An empty store is falsy."""
+    """A CRDT's contents, tagged with dots. An empty store is falsy."""
 
     def __bool__(self) -> bool: ...
 
@@ -39,13 +39,13 @@ class DotStore(Protocol):
         """Yield the id of every write not yet removed, once for each key it is stored under."""
 
     def join(self, other: Self, context: CausalContext, other_context: CausalContext) -> Self:
-        """Merge two CRDT stores, given the set of write ids that each replica has seen."""
+        """Join two stores, given their causal contexts."""
 
     def leq(self, other: Self, context: CausalContext) -> bool:
         """
-        Whether *other* reflects every removal and value change that this CRDT store has.
+        Whether *other* has no dot that was removed here, and no smaller value.
 
-        *context* is the set of write ids that this store's replica has seen.
+        *context* is this store's causal context.
         """
 
     def only(self, dots: "Container[Dot]") -> Self:
@@ -62,7 +62,7 @@ class DotSet:
         return bool(self.members)
 
     def bottom(self) -> "DotSet":
-        """Return an empty set of write ids."""
+        """Return an empty set of dots."""
         return DotSet()
 
     def dots(self) -> "Iterator[Dot]":
@@ -72,11 +72,7 @@ class DotSet:
     def join(
         self, other: "DotSet", context: CausalContext, other_context: CausalContext
     ) -> "DotSet":
-        """
-        Merge two replicas' sets of write ids, dropping those that either has removed.
-
-        An id is kept if both sets have it, or if the replica that lacks it has never seen it.
-        """
+        """Join two sets, keeping a dot if both have it or the other side has not seen it."""
         mine, theirs = self.members, other.members
         return DotSet(
             (mine & theirs)
@@ -85,17 +81,17 @@ class DotSet:
         )
 
     def leq(self, other: "DotSet", context: CausalContext) -> bool:
-        """Whether *other* has none of the write ids that this replica has seen and removed."""
+        """Whether *other* has none of the dots that this replica has seen and removed."""
         return all(dot not in context for dot in other.members - self.members)
 
     def only(self, dots: "Container[Dot]") -> "DotSet":
-        """Return the subset of the write ids that are in *dots*."""
+        """Return the subset of the dots that are in *dots*."""
         return DotSet(frozenset(dot for dot in self.members if dot in dots))
 
 
 @frozen
 class DotFun:
-    """A CRDT building block: the encoded value of each write not yet removed, by write id."""
+    """The encoded value of each live write, by dot."""
 
     cells: Mapping[Dot, bytes] = field(factory=dict)
 
@@ -103,7 +99,7 @@ class DotFun:
         return bool(self.cells)
 
     def bottom(self) -> "DotFun":
-        """Return an empty map of write ids to values."""
+        """Return an empty map of dots to values."""
         return DotFun()
 
     def dots(self) -> "Iterator[Dot]":
@@ -113,11 +109,7 @@ class DotFun:
     def join(
         self, other: "DotFun", context: CausalContext, other_context: CausalContext
     ) -> "DotFun":
-        """
-        Merge two replicas' maps of write ids to values, dropping what either has removed.
-
-        A write is kept if both maps have it, or if the replica that lacks it has never seen it.
-        """
+        """Join two maps, keeping a dot if both have it or the other side has not seen it."""
         cells = {
             dot: value
             for dot, value in other.cells.items()
@@ -132,10 +124,9 @@ class DotFun:
 
     def leq(self, other: "DotFun", context: CausalContext) -> bool:
         """
-        Whether merging this map of writes into *other* would change none of *other*'s writes.
+        Whether *other* has no dot that was removed here, and no bytewise smaller value.
 
-        It would if this replica has removed one of them. It also would if a faulty author reused a
-        write id and this replica has the bytewise greater value, which wins.
+        Values differ only if a faulty author reused a dot.
         """
         return all(
             self.cells[dot] <= value if dot in self.cells else dot not in context
@@ -143,7 +134,7 @@ class DotFun:
         )
 
     def only(self, dots: "Container[Dot]") -> "DotFun":
-        """Return the part of the map whose write ids are in *dots*."""
+        """Return the part of the map whose dots are in *dots*."""
         return DotFun({dot: value for dot, value in self.cells.items() if dot in dots})
 
 
@@ -171,7 +162,7 @@ class DotMap(Generic[S]):
     def join(
         self, other: "DotMap[S]", context: CausalContext, other_context: CausalContext
     ) -> "DotMap[S]":
-        """Merge two CRDT maps key by key, given the write ids that each replica has seen."""
+        """Join two maps key by key, given their causal contexts."""
         stores = {}
         for key in sorted(self.stores.keys() | other.stores.keys()):
             mine, theirs = self.stores.get(key), other.stores.get(key)
@@ -199,7 +190,7 @@ class DotMap(Generic[S]):
 
 class CausalLattice(Generic[S]):
     """
-    Merge operations for CRDTs made of the current writes and the set of write ids ever seen.
+    The lattice operations of a dot store with its causal context.
 
     This mixin has no state. Each subclass is an attrs class that declares `store` and `context`.
     """
@@ -210,12 +201,12 @@ class CausalLattice(Generic[S]):
     context: CausalContext
 
     def holding(self, store: S, context: CausalContext) -> Self:
-        """Return a CRDT of the same type with the writes *store* and seen write ids *context*."""
+        """Return a state of the same type with this *store* and *context*."""
         # Mypy cannot see that every user of this class is an attrs class with these two fields.
         return evolve(self, store=store, context=context)  # type: ignore[misc]
 
     def bottom(self) -> Self:
-        """Return the CRDT's initial state, which has seen no writes."""
+        """The empty state."""
         return self.holding(self.store.bottom(), CausalContext())
 
     def join(self, other: Self) -> Self:

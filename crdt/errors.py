@@ -16,8 +16,4 @@ class StampError(CrdtError):
 
 
 class BirthConflictError(CrdtError):
-    """
-    A tree node was recorded as created under two parents, or under its own descendant.
-
-    This cannot happen if each id is a hash of the parent's id.
-    """
+    """A birth edge gives a node a second parent or forms a cycle, which hashed ids cannot."""

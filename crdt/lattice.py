@@ -19,7 +19,7 @@ __all__ = ["Lattice", "delta", "join_all"]
 
 
 class Lattice(Protocol):
-    """The interface of a state-based CRDT (a join-semilattice). Tests check its laws per type."""
+    """A join-semilattice. Tests check its laws for each type."""
 
     def bottom(self) -> Self:
         """Return the empty state of this CRDT type, with which a replica starts."""
@@ -32,9 +32,9 @@ class Lattice(Protocol):
 
     def decompose(self) -> "Iterable[Self]":
         """
-        Split the CRDT state into minimal (join-irreducible) states, in a fixed order.
+        Split the state into join-irreducible states, in a fixed order.
 
-        Merged, they give this state. None is a merge of the others, and the empty state has none.
+        Their join is this state. None is a join of the others, and bottom has none.
         """
 
 

@@ -24,12 +24,12 @@ __all__ = ["AppendLog"]
 
 @frozen
 class AppendLog:
-    """An append-only log CRDT: the timestamp and encoded value of each append, by write id."""
+    """An append-only log CRDT: the timestamp and encoded value of each append, by dot."""
 
     appends: Mapping[Dot, tuple[int, bytes]] = field(factory=dict)
 
     def values(self) -> tuple[Value, ...]:
-        """Return the appended values, ordered by timestamp and then by write id."""
+        """Return the appended values, ordered by timestamp and then by dot."""
         ordered = sorted((stamp, dot, data) for dot, (stamp, data) in self.appends.items())
         return tuple(decoded(data) for _, _, data in ordered)
 
@@ -38,17 +38,17 @@ class AppendLog:
         Return a delta that inserts *value* into the log at the timestamp *stamp*.
 
         One replica's appends with equal timestamps keep their order. Cost: O(appends), to find the
-        next write id.
+        next dot.
         """
         mine = (dot.counter for dot in self.appends if dot.replica == replica)
         return AppendLog({Dot(replica, max(mine, default=0) + 1): (stamp, encode(value))})
 
     def bottom(self) -> "AppendLog":
-        """Return the log's initial state, with no appended values."""
+        """The empty log."""
         return AppendLog()
 
     def join(self, other: "AppendLog") -> "AppendLog":
-        """Merge two logs. If a faulty author reused a write id, the later timestamp wins."""
+        """Join two logs. If a faulty author reused a dot, the later timestamp wins."""
         appends = dict(self.appends)
         for dot, append in other.appends.items():
             appends[dot] = max(append, appends.get(dot, append))

@@ -29,11 +29,7 @@ V = TypeVar("V", bound=CausalLattice[Any])
 
 @frozen
 class GMap(Generic[L]):
-    """
-    A CRDT map whose keys are never removed and whose values are CRDTs of one type.
-
-    A value in its initial, empty state is never stored.
-    """
+    """A grow-only map from encoded keys to states of one lattice. Bottom is never stored."""
 
     empty: L
     """The bottom of the values' type: `GMap(LWWRegister())` maps to registers."""
@@ -111,8 +107,8 @@ class ORMap(CausalLattice[DotMap[Any]], Generic[V]):
     An observed-remove map CRDT, whose values are themselves CRDTs.
 
     A removal deletes the writes that it has seen under the key. Concurrent writes survive and keep
-    the key alive. All values share one set of seen write ids, so a removed key leaves no tombstone.
-    Values may themselves be maps.
+    the key alive. All values share one causal context, so a removed key leaves no tombstone. Values
+    may themselves be maps.
     """
 
     empty: V

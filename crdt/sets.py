@@ -37,7 +37,7 @@ class GSet:
         return GSet(frozenset((encode(value),)))
 
     def bottom(self) -> "GSet":
-        """Return the set's initial state, with no values."""
+        """The empty set."""
         return GSet()
 
     def join(self, other: "GSet") -> "GSet":
@@ -54,7 +54,7 @@ class GSet:
             yield GSet(frozenset((member,)))
 
     def delta_since(self, remote: "GSet") -> "GSet":
-        """Return a delta with the values of this set that the replica *remote* lacks."""
+        """The values that *remote* lacks."""
         return GSet(self.members - remote.members)
 
 

@@ -44,11 +44,7 @@ Id = TypeVar("Id", bound=bytes)
 
 @frozen
 class Move(Generic[Id]):
-    """
-    An operation that moves the tree node *child* under *parent*.
-
-    *key* orders it among all moves, and *meta* gives the node's position among its siblings.
-    """
+    """Moves *child* under *parent*. *key* orders all moves; *meta* is the place among siblings."""
 
     key: MoveKey
     child: Id
@@ -67,14 +63,11 @@ _NEAR: Final = 64
 @define(eq=False)
 class MovableTree(Generic[Id]):
     """
-    A replicated tree whose nodes can be moved concurrently without creating cycles.
+    Birth edges, a log of moves sorted by key, and the resulting tree.
 
-    It stores each node's original parent and a log of moves sorted by key. The current tree is the
-    result of replaying that log.
-
-    Costs: O(1) to create a leaf. O(depth) for a move with the greatest key, or O(log nodes) in a
-    deep tree. A batch costs that much for each move from its smallest key on. Memory: O(nodes +
-    moves).
+    Costs: O(1) for the birth of a leaf. O(depth) for a move with the greatest key, or O(log nodes)
+    in a deep tree. A batch costs that much for each move from its smallest key on. Memory: O(nodes
+    + moves).
     """
 
     _births: dict[Id, Id] = field(factory=dict, init=False)
@@ -106,7 +99,7 @@ class MovableTree(Generic[Id]):
 
     def births(self, edges: Iterable[tuple[Id, Id]]) -> tuple[Id, ...]:
         """
-        Record the creation of many (child, parent) pairs, replaying the moves at most once.
+        Call `birth` for every (child, parent), replaying the moves at most once.
 
         Returns:
             The nodes whose position changed, ascending.
@@ -142,7 +135,7 @@ class MovableTree(Generic[Id]):
 
     def forget(self, children: Iterable[Id]) -> tuple[Id, ...]:
         """
-        Undo the creation of these tree nodes, as if it never happened; ignore unknown ones.
+        Retract the births of these nodes; ignore unknown ones.
 
         Returns:
             The nodes whose position changed, ascending. Cost: O(nodes + affected moves).
@@ -255,14 +248,14 @@ class MovableTree(Generic[Id]):
         return above is not None and self._reaches(above, ancestor)
 
     def displaced(self) -> set[Id]:
-        """Return the tree nodes that were moved, or had a move undone, since the previous call."""
+        """Return the nodes that were moved, or had a move undone, since the previous call."""
         before, self._before = self._before, {}
         now = self.effective_move_key
         return {child for child, old in before.items() if now(child) != (old and old.key)}
 
     @property
     def move_count(self) -> int:
-        """The number of recorded tree moves, including those skipped to avoid a cycle."""
+        """How many moves are in the log, including those skipped to avoid a cycle."""
         return len(self._log)
 
     def moves(self) -> Iterator[Move[Id]]:
