@@ -5,7 +5,7 @@ A chunk is two 4-byte sizes, a header (a canonical array that starts with the ch
 payload that is decoded later.
 
     1 entries   first, last; bundle       as in the log, ascending and contiguous
-    2 touches   [Worknode, n, more]…      the entries on which a Worknode's state depends
+    2 touches   [item, n, more]…          the entries on which an item's state depends
     3 proof     author, lane; fork proof
     4 snapshot  n; data
     5 some      n…; bundle                entries needed at start-up, ascending
@@ -25,13 +25,13 @@ ENTRIES, TOUCHES, PROOF, SNAPSHOT, STARTUP_ENTRIES, PAGE = 1, 2, 3, 4, 5, 6
 META_BACKFILL: Final = "lent_behind"
 #: Index rows per chunk.
 TOUCHES_PAGE: Final = 4_096
-#: Maximum chunk size: an estimate for the snapshot of two million Worknodes.
+#: Maximum chunk size: an estimate for the snapshot of two million items.
 CHUNK_BYTES_MAX: Final = 2 * 1024 * 1024 * 1024
 _SIZE_BYTES: Final = 4
 
 
 def encode_chunk(*fields: Value, data: bytes = b"") -> bytes:
-    """Encode one chunk of the stream that copies a node's state and log to a new member."""
+    """Encode one chunk of a loan."""
     return encode_chunk_header(*fields, size=len(data)) + data
 
 
@@ -43,7 +43,7 @@ def encode_chunk_header(*fields: Value, size: int) -> bytes:
 
 def read_chunks(file: BinaryIO) -> Iterator[tuple[Any, ...]]:
     """
-    Yield each chunk of a file that transfers state to a new member, as (*header, payload).
+    Yield each chunk of a loan's file, as (*header, payload).
 
     Raises:
         ValueError: The file is truncated or malformed.

@@ -25,7 +25,7 @@ class Persist:
 @frozen
 class Send:
     """
-    An instruction to send a message on a peer connection. It is lost if that has closed.
+    Send a message on a link. It is lost if that has closed.
 
     A message marked `is_ahead` promises nothing about durability. It is sent without waiting for
     the database commit or for other messages, and even if the commit fails.
@@ -46,7 +46,7 @@ class Connect:
 
 @frozen
 class Disconnect:
-    """An instruction to close a peer connection, after sending the peer the reason."""
+    """Close a link, after sending the peer the reason."""
 
     link: int
     reason: str
@@ -90,10 +90,9 @@ class ReadRange:
 @frozen
 class StoreRange:
     """
-    An instruction to append received bytes to a partly downloaded file.
+    Append to a download if it ends at *offset*, and answer with `RangeStored`.
 
-    It applies only if the file ends at *offset*. Once the file has *size* bytes, it is checked
-    against the hash *digest* and either kept or discarded. `RangeStored` reports the result.
+    Once it has *size* bytes, it is checked against *digest* and either stored or discarded.
     """
 
     job: int

@@ -44,7 +44,7 @@ class UsageError(LocalError):
 
 
 class NotFound(LocalError):
-    """No task, other tree item, peer or network has the requested name or id."""
+    """No item, peer or mesh has that name or id."""
 
     code = "not_found"
     exit_code = 3
@@ -58,28 +58,20 @@ class Conflict(LocalError):
 
 
 class Precondition(LocalError):
-    """The current state of this node or of the tree item does not allow the operation."""
+    """The current state of this node or of the item does not allow the operation."""
 
     code = "precondition"
     exit_code = 5
 
 
 class PlanViolation(Precondition):
-    """
-    A change touches files that the project's rules (its plan) do not let the task change.
-
-    A member with the `plan` permission can widen the rules.
-    """
+    """The change is outside the plan. A member with the plan permission can widen the plan."""
 
     code = "plan_violation"
 
 
 class Denied(LocalError):
-    """
-    Permission denied: the caller is not authorized for the operation.
-
-    For example, no grant of this node covers a write, so every replica would reject it.
-    """
+    """The caller is not authorized: for example, no grant of this node covers the write."""
 
     code = "denied"
     exit_code = 6
@@ -114,7 +106,7 @@ class StorageError(MeshError):
 
 
 class DamagedRecord(StorageError):
-    """A tree item's data in the stored snapshot is unreadable. Replaying the log rebuilds it."""
+    """An item's data in the stored snapshot is unreadable. Replaying the log rebuilds it."""
 
     @classmethod
     def of(cls, what: str, why: object) -> DamagedRecord:
@@ -126,7 +118,7 @@ class DamagedRecord(StorageError):
 
 
 class NotHereYet(StorageError):
-    """An old log entry is missing because this new member is still downloading the log."""
+    """An old entry is missing because this new member is still downloading the log."""
 
     code = "unavailable"
     exit_code = 7

@@ -13,12 +13,11 @@ __all__ = ["EVENT_TYPES", "Event"]
 
 class Event(NamedTuple):
     """
-    A notification that a tree item changed, as delivered to subscribers.
+    A change of an item, as delivered to subscribers. A tuple for speed.
 
-    `cursor` is its sequence number on this node, and increases by one; the timestamp `hlc` gives
-    the causal order across nodes. `type` is one of `EVENT_TYPES`, and `data` is a field value of
-    limited size. An event without an actor is a correction: an earlier write has become invalid, or
-    valid. It is a tuple for speed, since one is created for every changed item.
+    `cursor` is its sequence number on this node, and increases by one; `hlc` gives the causal order
+    across nodes. `type` is one of `EVENT_TYPES`, and `data` is a field value of limited size. An
+    event without an actor is a correction: an earlier write has become invalid, or valid.
     """
 
     cursor: int

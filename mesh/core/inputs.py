@@ -53,7 +53,7 @@ class LinkClosed:
 
 @frozen
 class Received:
-    """One complete, not yet validated message has arrived on a peer connection."""
+    """One complete, not yet validated message has arrived on a link."""
 
     link: int
     data: bytes
@@ -76,7 +76,7 @@ class OutboxFull:
 
 @frozen
 class OutboxDrained:
-    """A peer connection's send buffer fell below half full, so anti-entropy can resume."""
+    """A link's send buffer fell below half full, so anti-entropy can resume."""
 
     link: int
 
@@ -97,7 +97,7 @@ class DialFailed:
 
 @frozen
 class Found:
-    """An unverified address of a possible peer, from mDNS, an invitation or the user."""
+    """An unverified address of a possible peer, from mDNS, a ticket or the user."""
 
     address: Address
     source: str
@@ -124,11 +124,7 @@ class Submit:
 
 @frozen
 class IssueGrant:
-    """
-    A request to grant the key *audience* the permissions *perms* on the subtrees *scopes*.
-
-    The new grant is delegated from one of this node's own.
-    """
+    """Grant *perms* on the subtrees *scopes* to *audience*, under a grant of this node."""
 
     request: int
     audience: NodeKey
@@ -158,10 +154,9 @@ class Revoke:
 @frozen
 class Adopt:
     """
-    A request that this node vouch for another author's log *entries* with its own permissions.
+    Make another author's invalid *entries* valid under this node's authority.
 
-    This makes them valid again after, for example, their author's access was revoked. This node
-    must have delegated that access, or be allowed to revoke it.
+    This node must have delegated the author's grant, or be allowed to revoke it.
     """
 
     request: int
@@ -171,7 +166,7 @@ class Adopt:
 
 @frozen
 class TakeIn:
-    """A request to store and broadcast log entries signed here with a key other than the node's."""
+    """Store and broadcast entries signed here with a key other than the node's."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -217,11 +212,10 @@ class Confirm:
 @frozen
 class Decide:
     """
-    A request to award the exclusive task *node* to the local agent *session*.
+    Ask *voters* to give *session* the exclusive task *node*, which they know as *lot*.
 
-    A majority of the nodes *voters* must agree, so that the task never runs twice at once. *lot* is
-    an id that ties their signatures to this task. *is_alone* means that no other agent on this
-    node has the task, so an earlier award to this node may be replaced.
+    With *is_alone*, no other session of this node holds the task, so an earlier award to this node
+    may be replaced.
     """
 
     request: int
@@ -235,11 +229,10 @@ class Decide:
 @frozen
 class DecideValue:
     """
-    A request for a majority of the nodes *voters* to set an item's field by compare-and-set.
+    Ask *voters*, whose id is *lot*, to set the field *name* of *node* to the encoded *value*.
 
-    It sets the field *name* of *node* to the encoded *value*, provided that decision number *after*
-    (0 for none) is still the field's latest. *lot* is the random id of this group of voters. The
-    reply, `Stands`, has the winning value with its signatures.
+    They do so only if decision *after*, or 0 for none, is still the field's latest. The reply is
+    `Stands`.
     """
 
     request: int
@@ -255,11 +248,9 @@ class DecideValue:
 @frozen
 class PassOn:
     """
-    A request that the nodes *keys* decide from now on who may claim the exclusive task *node*.
+    Ask *voters* to hand the exclusive task *node*, which they know as *lot*, over to *keys*.
 
-    A majority of *voters*, which decide it now, must sign the handover. *lot* is an id that
-    ties their signatures to this task. The reply is a certificate that any node can verify, or a
-    `Conflict` while the task is claimed.
+    The reply is a certificate that any node can verify, or a `Conflict` while the task is claimed.
     """
 
     request: int
@@ -271,12 +262,7 @@ class PassOn:
 
 @frozen
 class Stands:
-    """
-    The reply to a compare-and-set of a field through Raft: the value that is now in force.
-
-    *decision* encodes that value with the signatures of a majority of the Raft group. *by* is the
-    node whose write won, or empty if it was this node's.
-    """
+    """The voters' current *decision* on a field. *by* is its author, or empty for this node."""
 
     decision: bytes
     by: NodeKey
@@ -285,10 +271,9 @@ class Stands:
 @frozen
 class FetchFile:
     """
-    A request to download an attached file from peers into the local blob store.
+    Download an attachment into the blob store. *holders* are known to have it; others may too.
 
-    *subject* is the opaque id by which peers look the file up. The nodes *holders* are known to
-    have it; others may, too.
+    *subject* is the opaque id by which peers look it up.
     """
 
     request: int
@@ -301,10 +286,9 @@ class FetchFile:
 @frozen
 class ReadRemote:
     """
-    A request to read a byte range of an attachment or a task's output from a peer.
+    Read a range of an attachment or a task's output from a peer. The reply is (size, bytes).
 
-    *subject* is the opaque id, never a path, by which the peer looks the file up. The reply is
-    (file size, bytes).
+    *subject* is the opaque id, never a path, by which the peer looks it up.
     """
 
     request: int
@@ -347,7 +331,7 @@ FileInput = FetchFile | ReadRemote | RangeRead | RangeStored
 
 @frozen
 class Tick:
-    """A timer input: it tells the protocol state machines that a deadline has passed."""
+    """A deadline has passed."""
 
 
 #: Local requests other than writes.

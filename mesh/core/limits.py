@@ -9,14 +9,14 @@ from typing import Final
 #: How far an entry may be ahead of this node's wall clock before its lane is parked, in ms.
 #: Source: UCAN recommends ±60 s; laptops drift less than that.
 SKEW_MS_MAX: Final = 60_000
-#: LOCAL writes are sealed at most this long after they were made, in ms.
+#: Buffered writes are sealed at most this long after they were made, in ms.
 FLUSH_INTERVAL_MS: Final = 10_000
 #: The same for SOFT writes. Current peers have them by gossip; this is for older ones.
 SOFT_FLUSH_MS: Final = 120_000
 #: Pending LOCAL rows above which they are sealed at once. This bounds memory and start-up time.
 PENDING_ROWS_MAX: Final = 10_000
-#: Entries remembered as sealed from LOCAL rows before any peer reported its log heads, summed over
-#: restarts. An estimate: the rows of one start.
+#: Entries remembered as sealed from buffered writes before any peer reported its log heads, summed
+#: over restarts. An estimate: the rows of one start.
 EARLY_ENTRIES_MAX: Final = 10_000
 #: Operations in one sealed group; below `capability.limits.OPS_MAX`, so that bodies stay small.
 GROUP_OPS_MAX: Final = 1_000

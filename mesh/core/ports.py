@@ -22,27 +22,27 @@ from mesh.core.inputs import Address, Now
 
 @frozen
 class StoredEntry:
-    """A log entry and its sequence number in this node's database."""
+    """An entry and its sequence number in this node's database."""
 
     n: int
     entry: Entry
 
 
 class LogReader(Protocol):
-    """Read access to a node's log entries, snapshot and metadata. Only committed data is seen."""
+    """Read access to a node's entries, snapshot and metadata. Only committed data is seen."""
 
     def last_n(self) -> int:
-        """Return the local sequence number of the newest log entry, or 0 if the log is empty."""
+        """Return the number of the newest entry, or 0 if the log is empty."""
 
     def entries(self, after: int = 0) -> Iterator[StoredEntry]:
-        """Yield the log entries whose local sequence number is above *after*, ascending."""
+        """Yield all entries with a number above *after*, ascending."""
 
     def entry(self, n: int) -> Entry | None:
-        """Return the log entry with the local sequence number *n*, or None."""
+        """Return the entry with the local number *n*, or None."""
 
     def peek(self, n: int) -> Entry | None:
         """
-        Return log entry number *n* cheaply, for callers that need only its type and body.
+        Return entry number *n* cheaply, for callers that need only its type and body.
 
         Fields derived from other entries, such as the id and the encoded bytes, may be empty.
         """
@@ -51,49 +51,48 @@ class LogReader(Protocol):
         """Yield the whole log, in chunks, to send to a new member; nothing if it is unavailable."""
 
     def export_state(self) -> Iterator[bytes]:
-        """Yield the latest state snapshot and later log entries, in chunks, for a new member."""
+        """Yield the latest state snapshot and later entries, in chunks, for a new member."""
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:
         """
-        Yield a range of old log entries, in chunks, for a new member that has only the state.
+        Yield the entries after *after* up to *until*, and their index by item, as chunks.
 
-        The range excludes the row number *after* and includes *until*. The index of which entries
-        affect which item, up to *until*, is sent too.
+        The index covers all entries up to *until*.
         """
 
     def entries_by_id(self, ids: Sequence[bytes]) -> list[StoredEntry]:
-        """Return the stored log entries among *ids*, in the given order."""
+        """Return the stored entries among *ids*, in the given order."""
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Return the row numbers of the log entries that affect the tree item *node*, sorted."""
+        """Return the numbers of the entries that affect the item *node*, ascending."""
 
     def pending(self) -> list[tuple[int, bytes]]:
-        """Return the buffered local writes that are not in the log yet, as (row id, data)."""
+        """Return the buffered writes as (row id, data)."""
 
     def proofs(self) -> list[bytes]:
-        """Return the stored evidence that authors signed conflicting log entries, encoded."""
+        """Return the stored fork proofs, encoded."""
 
     def meta(self, key: str) -> bytes | None:
         """Return the value of *key* in the node's metadata table, or None."""
 
     def peers(self) -> list[tuple[NodeKey, bytes]]:
-        """Return what is stored about each known peer, as (public key, encoded record)."""
+        """Return the stored peer records as (node, data)."""
 
     def snapshot(self) -> tuple[int, bytes] | None:
-        """Return the latest state snapshot as (number of the last log entry included, data)."""
+        """Return the latest snapshot as (number of the last entry included, data)."""
 
     def table_page(self, number: int) -> bytes:
         """
-        Return one page of the snapshot's table of log entries; empty bytes if it is missing.
+        Return one page of the snapshot's table of entries; empty bytes if it is missing.
 
         The snapshot contains the page's checksum.
         """
 
     def last_cursor(self) -> int:
-        """Return the sequence number (cursor) of the newest stored event, or 0 if there is none."""
+        """Return the greatest event cursor, or 0 if there are no events."""
 
     def events(self, after: int, limit: int) -> list[Event]:
-        """Return up to *limit* stored change events whose sequence number is above *after*."""
+        """Return up to *limit* events after the cursor *after*."""
 
 
 class ReplicaPort(Protocol):
@@ -101,11 +100,11 @@ class ReplicaPort(Protocol):
 
     @property
     def mesh_id(self) -> bytes:
-        """The network's id, which is the hash of its founding log entry."""
+        """The hash of the genesis entry."""
 
     @property
     def version(self) -> int:
-        """A counter that increases whenever a log entry or evidence of a fork is stored."""
+        """A counter that increases whenever an entry or evidence of a fork is stored."""
 
     def roots(self) -> tuple[bytes, bytes]:
         """Return Merkle roots over all authors' logs: one for permission changes, one for data."""
@@ -114,66 +113,36 @@ class ReplicaPort(Protocol):
         """Return each author's latest permission change (*lane* 0) or data write (1), sorted."""
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """
-        Return the last entry of each author's log that changed after the counter *version*.
-
-        The result is sorted by log type, then by author.
-        """
+        """Return the heads that changed after *version*, ascending by (lane, author)."""
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return the last entry of one author's log; its position is 0 if none is stored."""
+        """Return the head of one lane; its seq is 0 if nothing is stored."""
 
     def read_range(
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
-        """
-        Return entries *first* to *last* of an author's log, encoded, to send to a peer.
-
-        Stops at *bytes_max*, but always includes the first entry.
-        """
+        """Return a lane's encoded entries *first* to *last*, up to *bytes_max* but at least one."""
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """
-        Return the signed header at position *seq* of an author's log, or None.
-
-        If the author signed conflicting histories, the one that is accepted as valid is preferred.
-        """
+        """Return the signed header at *seq* of a lane, preferring the selected branch; or None."""
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Return the stored log entries among *ids*, encoded and in order, up to *bytes_max*."""
+        """Return the stored entries among *ids*, encoded and in order, up to *bytes_max*."""
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
-        """Return the two conflicting headers that prove that an author's log has forked."""
+        """Return the two headers that prove that a lane has forked."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """
-        Return the position after which this node refuses an author's log entries, or None.
-
-        That is where the log reached the limit on unauthorized entries.
-        """
+        """Return the seq at which a lane ended after too many dead entries, or None."""
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """
-        Whether an author's log has the entry *entry_id* at position *seq*, on any branch.
-
-        Also true for position 0 and the id that the log's first entry links back to.
-        """
+        """Whether this entry is stored on any branch. Also true for seq 0 and the lane's base."""
 
     def awaits(self, row: FrontierRow) -> bool:
-        """
-        Whether the log entry that a peer advertises in *row* is needed here to resolve a fork.
-
-        It is if its author signed conflicting histories, a member with authority over the author
-        named this entry as the end of the valid one, and it is not stored yet.
-        """
+        """Whether a pin selects this head of a forked lane, but the entry is not stored yet."""
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """
-        Accept the log entries *ids*, which this node is fetching, even if their log is full.
-
-        Storage is limited for an author that signs conflicting histories, but the entries of the
-        valid history must always fit.
-        """
+        """Accept these entries of a forked lane's selected branch, even beyond its size limit."""
 
 
 @frozen
@@ -195,13 +164,13 @@ class LinkMachine(Protocol):
 
     @property
     def deadline(self) -> int | None:
-        """The monotonic time in ms at which this protocol's `tick` must next run, or None."""
+        """When `tick` is due, in monotonic ms, or None."""
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Handle a new connection whose peer has been verified as a member of the network."""
+        """Handle a link whose peer has been verified as a member."""
 
     def closed(self, link: int) -> None:
-        """Handle a closed peer connection, even one for which `ready` was never called."""
+        """Handle a closed link, even one for which `ready` was never called."""
 
     def handle(self, link: int, message: Any, now: Now) -> list[Effect]:
         """Handle a verified peer's message. Raises ProtocolViolation before changing anything."""

@@ -11,10 +11,10 @@ from mesh.core.events import Event
 @frozen
 class PutEntry:
     """
-    A database write that appends a log entry as row number *n* (ascending, never reused).
+    Append an entry as row *n*. Row numbers ascend and are never reused.
 
-    *touched* lists the tree items that the entry affects. Entries written by this node (*own*) must
-    be on disk before anything else happens; others can be fetched from peers again.
+    *touched* lists the items that the entry affects. Entries written by this node (*own*) must be
+    on disk before anything else happens; others can be fetched from peers again.
     """
 
     n: int
@@ -25,11 +25,7 @@ class PutEntry:
 
 @frozen
 class PutPending:
-    """
-    A database write that stores a buffered local change, not yet in the signed log.
-
-    A later change to the same field reuses the row *slot*.
-    """
+    """Store a buffered write. A later write to the same field reuses the *slot*."""
 
     slot: int
     data: bytes
@@ -59,7 +55,7 @@ class PutMeta:
 
 @frozen
 class PutPeer:
-    """A database write that stores what is known about a peer. Empty data deletes the record."""
+    """Store a peer record. Empty data deletes it."""
 
     node: NodeKey
     data: bytes
@@ -67,12 +63,7 @@ class PutPeer:
 
 @frozen
 class PutProof:
-    """
-    A database write that stores evidence that an author's log has forked.
-
-    The evidence is two conflicting signed headers. It is needed only if the stored entries do not
-    show the fork themselves.
-    """
+    """Store a fork proof, two signed headers, that the stored entries do not imply."""
 
     author: NodeKey
     lane: int
@@ -81,7 +72,7 @@ class PutProof:
 
 @frozen
 class PutSnapshot:
-    """A database write that stores a snapshot of the state after applying log entries up to *n*."""
+    """Store a snapshot of the state after the entries up to *n*."""
 
     n: int
     data: bytes
@@ -91,11 +82,7 @@ class PutSnapshot:
 
 @frozen
 class PutLent:
-    """
-    A database write that stores log entries *first* to *last*, copied in bulk from a peer.
-
-    Used while a new member bootstraps. It replaces any entries stored under those numbers.
-    """
+    """Store the packed entries *first* to *last* of a loan, replacing any with those numbers."""
 
     first: int
     last: int
@@ -104,11 +91,7 @@ class PutLent:
 
 @frozen
 class PutTouches:
-    """
-    A database write that stores which log entries affect each item, as copied from a peer.
-
-    Each row is (item id, first entry's number, further entries' numbers).
-    """
+    """Store a loan's index rows: (item, number of its first entry, numbers of further entries)."""
 
     rows: tuple[tuple[WorknodeId, int, bytes], ...]
 

@@ -12,7 +12,7 @@ REGION_BYTES_MAX: Final = 64
 
 def region_name(text: str) -> str:
     """
-    Normalize a location label such as `US-East` to lower case. Empty means no location.
+    Normalize a region such as `US-East` to lower case. Empty means no region.
 
     Raises:
         UsageError: The name is too long or is not one printable line.

@@ -62,11 +62,7 @@ def is_person(session: str) -> bool:
 
 
 def has_program_id(session: str) -> bool:
-    """
-    Whether an agent's automatic name contains the session id of a tool like Claude Code.
-
-    Such an agent may outlive any one OS process.
-    """
+    """Whether the name is a coding agent's own session id, which may outlive a process."""
     return is_detected(session) and "=" in session
 
 

@@ -29,7 +29,7 @@ def is_job_session(session: str) -> bool:
 
 
 class ClaimState(StrEnum):
-    """What has become of a worker's claim on a task: still held, finished, or lost."""
+    """What has become of one attempt's claim."""
 
     HELD = auto()
 
@@ -54,9 +54,9 @@ class ClaimState(StrEnum):
 
     def accepts(self, operation: str) -> bool:
         """
-        Whether `done`, `fail` or `release` (*operation*) still applies to a claim in this state.
+        Whether *operation* may still end an attempt in this state, so resending is safe.
 
-        If it does, the request can safely be sent again.
+        It is `done`, `fail` or `release`.
         """
         if operation == "done":
             return self in {ClaimState.HELD, ClaimState.SUPERSEDED}

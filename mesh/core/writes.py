@@ -15,7 +15,7 @@ from crdt.codec import Value
 @frozen
 class Create:
     """
-    A request to create a tree item, such as a task or project, under *parent*.
+    Create an item under *parent*.
 
     With a *shared_key*, the same parent and key always give the same item. Without one, the *nonce*
     (16 random bytes from the caller) makes the item unique to this author.
@@ -34,7 +34,7 @@ class Create:
 @frozen
 class Move:
     """
-    A request to move the tree item *node* under *parent*, or under TRASH to archive it.
+    Move the item *node* under *parent*, or under TRASH to archive it.
 
     *position* is a fractional index that orders it among its siblings.
     """
@@ -47,10 +47,10 @@ class Move:
 @frozen
 class SetRegister:
     """
-    A request to set a tree item's last-writer-wins field. None unsets it.
+    Set a last-writer-wins field. None unsets it.
 
     *at_ms* backdates the write, so that a later write by another node wins in either arrival order.
-    A buffered write (consistency level `local`) is never backdated.
+    A buffered write is never backdated.
     """
 
     node: WorknodeId
@@ -72,7 +72,7 @@ class SetMulti:
 
 @frozen
 class AddToSet:
-    """A request to add a value to a tree item's set field. An add wins over a concurrent remove."""
+    """Add a value to a set. An add wins over a concurrent remove."""
 
     node: WorknodeId
     ns: int
@@ -82,7 +82,7 @@ class AddToSet:
 
 @frozen
 class RemoveFromSet:
-    """A request to remove *value* from a tree item's set field. Concurrent adds survive it."""
+    """Remove the adds of *value* that this node has observed."""
 
     node: WorknodeId
     ns: int
@@ -92,7 +92,7 @@ class RemoveFromSet:
 
 @frozen
 class Increment:
-    """A request to add a positive or negative amount to a tree item's counter field."""
+    """Add a signed amount to a counter."""
 
     node: WorknodeId
     ns: int
@@ -102,7 +102,7 @@ class Increment:
 
 @frozen
 class Append:
-    """A request to append a value to a tree item's append-only list field, such as comments."""
+    """Append a value to an append-only list, such as comments."""
 
     node: WorknodeId
     ns: int
@@ -113,10 +113,10 @@ class Append:
 @frozen
 class ClaimTask:
     """
-    A request to claim the task *node* for the calling agent; ignored if it already has it.
+    Claim the task *node* for the calling agent; ignored if it already has it.
 
     *lease_ms* is how long the claim lasts without heartbeats; 0 means indefinitely. *over* is the
-    operation id of an unresponsive agent's claim that this one takes over.
+    dot of an unresponsive agent's claim that this one takes over.
     """
 
     node: WorknodeId
