@@ -75,11 +75,7 @@ class _Phase(Enum):
 
 @define(eq=False)
 class Channel:
-    """
-    One side of an encrypted (Noise) connection, without I/O: bytes in, events and bytes out.
-
-    Create it with `initiator` or `responder`.
-    """
+    """One side of a connection. Create it with `initiator` or `responder`."""
 
     _handshake: HandshakeState | None = field(repr=False)
     _payload: bytes = field(repr=False)

@@ -25,7 +25,7 @@ class ChannelError(Exception):
 
 
 class HandshakeFailed(ChannelError):
-    """The peer has the wrong identity, belongs to another network, or uses another protocol."""
+    """The peer has the wrong identity, belongs to another mesh, or uses another protocol."""
 
 
 class OtherNode(HandshakeFailed):

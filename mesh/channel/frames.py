@@ -39,7 +39,7 @@ REKEY_FRAMES: Final = 1 << 20
 
 
 class Flag(IntEnum):
-    """The type of an encrypted frame: part of a message, a ping or its reply, or a close."""
+    """The type of a transport frame."""
 
     LAST = 0
     MORE = 1
@@ -99,7 +99,7 @@ class FrameBuffer:
         return content
 
     def clear(self) -> None:
-        """Discard all received bytes that have not been returned as a frame yet."""
+        """Discard the buffered bytes."""
         self._data.clear()
 
     def __len__(self) -> int:
@@ -108,7 +108,7 @@ class FrameBuffer:
 
 @define(eq=False)
 class FrameSealer:
-    """Encrypts a connection's outgoing frames, replacing the key at a fixed frame interval."""
+    """Encrypts the frames of one direction."""
 
     _cipher: CipherState
     _rekey_frames: int

@@ -31,7 +31,7 @@ SIGNATURE_BYTES: Final = 64
 
 
 def prologue(mesh_id: bytes) -> bytes:
-    """Return the Noise prologue, which fails the handshake unless protocol and network id match."""
+    """Return the Noise prologue, which fails the handshake unless protocol and mesh id match."""
     assert len(mesh_id) == MESH_ID_BYTES, f"mesh id of {len(mesh_id)} bytes"
     return PROTOCOL_PROLOGUE + mesh_id
 

@@ -150,7 +150,7 @@ class SymmetricState:
         return self._hash
 
     def mix_hash(self, data: bytes) -> None:
-        """Add *data* to the running hash of the Noise handshake's transcript."""
+        """Add *data* to the transcript."""
         self._hash = hashlib.sha256(self._hash + data).digest()
 
     def mix_key(self, material: bytes) -> None:
@@ -274,7 +274,7 @@ class HandshakeState:
         return payload
 
     def split(self) -> tuple[CipherState, CipherState]:
-        """Return this side's (sending, receiving) ciphers, once the Noise handshake is complete."""
+        """The transport ciphers of this side: for sending, for receiving."""
         assert self.step == len(_PATTERN), f"split after {self.step} messages"
         initiators, responders = self._symmetric.split()
         return (initiators, responders) if self._is_initiator else (responders, initiators)

@@ -65,7 +65,7 @@ def check_commitment(committed: bytes, handshake_hash: bytes, nonce: bytes) -> N
 
 def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
     """
-    Return the six-digit code, such as `123 456`, that two users compare to pair their nodes.
+    Return the six-digit code, such as `123 456`, that two users compare to pair.
 
     *member* and *newcomer* are the two sides' nonces. The codes match unless there is a man in the
     middle.
@@ -77,7 +77,7 @@ def short_code(handshake_hash: bytes, member: bytes, newcomer: bytes) -> str:
 
 
 def encode_pairing(kind: int, *parts: object) -> bytes:
-    """Encode one message of the pairing exchange, which admits a node after a code is compared."""
+    """Encode one pairing message."""
     return encode((kind, *parts))
 
 
