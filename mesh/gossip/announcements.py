@@ -1,11 +1,11 @@
 """
-Log entries that peers announced but that have not arrived: which peer to ask, and when.
+Entries that peers announced but that have not arrived: which peer to ask, and when.
 
-The Plumtree paper keeps a timer per message. Logs have no gaps, so one timer per author's log
-(lane) is enough: an announcing peer reports its position, and may be asked if its first announced
-entry is still missing after `GRAFT_MS`. One announcer per log is asked at a time, preferring
-responsive peers and then the fewest hops. One that does not respond within `REGRAFT_MS` is dropped.
-When none is left, anti-entropy fetches the entries.
+The Plumtree paper keeps a timer per message. Lanes have no gaps, so one timer per lane is enough:
+an announcing peer reports its position, and may be asked if its first announced entry is still
+missing after `GRAFT_MS`. One announcer per lane is asked at a time, preferring responsive peers and
+then the fewest hops. One that does not respond within `REGRAFT_MS` is dropped. When none is left,
+anti-entropy fetches the entries.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class _AwaitedLane:
 
 @frozen
 class GraftRequest:
-    """A decision to ask one peer for log entries that it announced but that have not arrived."""
+    """A decision to ask one peer for announced entries that have not arrived."""
 
     link: int
     lane: Lane
@@ -64,7 +64,7 @@ class GraftRequest:
 
 
 class MissingEntries:
-    """Tracks log entries that peers have announced but that have not arrived, per author's log."""
+    """The announced entries that have not arrived, by lane."""
 
     __slots__ = ("_due_ms", "_lanes", "_lanes_by_link")
 
@@ -80,22 +80,22 @@ class MissingEntries:
 
     @property
     def deadline(self) -> int | None:
-        """When the next announced log entry may become overdue, in monotonic ms; None if idle."""
+        """When the next announced entry may become overdue, in monotonic ms; None if idle."""
         return self._due_ms
 
     def announced(
         self, link: int, lane: Lane, seq: int, hops: int, now_ms: int, *, immediate: bool
     ) -> None:
         """
-        Record that a peer has announced a log entry that this node does not have yet.
+        Record that the peer on *link* has an entry that is missing here.
 
         Args:
-            link: The id of the connection to that peer.
-            lane: Identifies the log: its author, and 0 for authority or 1 for data.
-            seq: The entry's sequence number in the log.
-            hops: The number of relays through which the entry would arrive from that peer.
+            link: The announcer's link.
+            lane: Author and lane.
+            seq: The entry's position.
+            hops: Its hop count if that peer sent it.
             now_ms: The monotonic time.
-            immediate: Ask for the entry without delay, as no other peer is expected to push it.
+            immediate: Ask without delay, as no other peer is expected to push it.
         """
         lanes = self._lanes_by_link.setdefault(link, set())
         if lane not in lanes and len(lanes) >= AWAITED_MAX:
@@ -115,11 +115,10 @@ class MissingEntries:
 
     def arrived(self, lane: Lane, seq: int) -> tuple[int, int] | None:
         """
-        Record that a log entry that peers announced has arrived, and stop waiting for it.
+        Record that an announced entry has arrived, and stop waiting for it.
 
         Returns:
-            The hop count and connection id of the announcing peer closest to the entry's author, or
-                None if no peer announced it.
+            (hops, link) of its nearest announcer, or None if it was not announced.
         """
         awaited = self._lanes.get(lane)
         if awaited is None:
@@ -137,7 +136,7 @@ class MissingEntries:
         return nearest
 
     def closed(self, link: int) -> None:
-        """Forget the announcements of a peer whose connection closed (Plumtree's NeighborDown)."""
+        """Forget the announcements on a closed link: Plumtree's NeighborDown."""
         for lane in sorted(self._lanes_by_link.pop(link, ())):
             awaited = self._lanes[lane]
             awaited.announcers.pop(link)
@@ -164,16 +163,15 @@ class MissingEntries:
         rank: Callable[[int], tuple[bool, int]],
     ) -> tuple[list[GraftRequest], list[int]]:
         """
-        Choose which peers to ask for log entries that they announced and that are overdue.
+        Choose the peers to ask for announced log entries that are overdue.
 
         Args:
             now_ms: The monotonic time.
-            stored_seq: Returns the sequence number of the last stored entry of a log.
-            rank: Returns a sort key for a peer connection; the lowest eligible one is asked.
+            stored_seq: Returns the last stored seq of a lane.
+            rank: Orders the eligible links; the lowest is asked.
 
         Returns:
-            At most `GRAFTS_MAX` requests to send, and the ids of the connections whose peers did
-                not respond to an earlier request.
+            At most GRAFTS_MAX lanes to request, and the links that did not respond.
         """
         requests: list[GraftRequest] = []
         unresponsive: list[int] = []

@@ -1,8 +1,8 @@
 """
-Bisection: finds the first entry at which two replicas' copies of an author's log differ.
+Bisection: finds the first entry at which two replicas' copies of a lane differ.
 
 The copies agree at sequence number 0 (the mesh id) and differ at *high*. Each request asks for up
-to `HEADERS_MAX` signed headers in between, so a log of n entries takes log₁₇ n requests. Where an
+to `HEADERS_MAX` signed headers in between, so a lane of n entries takes log₁₇ n requests. Where an
 equal position is followed by a different one, the two differing headers prove the fork.
 """
 
@@ -31,11 +31,7 @@ class ForkFound:
 
 @frozen
 class SearchFailed:
-    """
-    The failure of a search through a peer's copy of a log for entries that conflict with ours.
-
-    Either the peer's copy has changed since the search began, or the peer did not cooperate.
-    """
+    """The search found no fork: the copies no longer differ, or the peer did not cooperate."""
 
     reason: str
 
@@ -46,11 +42,7 @@ def _as_fork(mine: SignedHeader, theirs: SignedHeader) -> ForkFound:
 
 @define
 class Bisection:
-    """
-    A search for the first entry at which this node's and a peer's copies of a log differ.
-
-    The copies are known to be equal at sequence number *low*, and different at *high*.
-    """
+    """A search for where a lane differs from a peer's copy: equal at *low*, not at *high*."""
 
     key: LaneKey
     high: int
@@ -78,11 +70,11 @@ class Bisection:
         local_header: Callable[[int], SignedHeader | None],
     ) -> ForkFound | SearchFailed | None:
         """
-        Narrow the search for where two copies of a log diverge, using entry headers from the peer.
+        Narrow the search with the peer's headers.
 
         Return the two conflicting headers or the failure, or None if another request is needed. A
-        lying peer can only end the search or prolong it to its step limit, because proving a
-        conflict takes two signatures by the log's author.
+        lying peer can only end the search or prolong it to its step limit, because proving a fork
+        takes two signatures by the lane's author.
         """
         lane, author = self.key
         if len(headers) != len(self.requested):

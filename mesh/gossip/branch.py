@@ -1,11 +1,11 @@
 """
-Fetching the selected (pinned) branch of a forked log: headers first, then entries.
+Fetching the selected branch of a forked lane: headers first, then entries.
 
-The head that a node advertises for a forked log covers one branch. A node that followed another
+The head that a node advertises for a forked lane covers one branch. A node that followed another
 branch lacks the selected one from an unknown position, so it requests headers from the tip down.
-The entry that selects the branch (the pin) names the tip and each header names its predecessor, so
-a peer cannot substitute other entries. The entries are then requested by id, lowest first, and the
-replica accepts them even if the log has reached its size limit.
+The pin names the tip and each header names its predecessor, so a peer cannot substitute other
+entries. The entries are then requested by id, lowest first, and the replica accepts them even if
+the lane has reached its size limit.
 
 Source: docs/internals/formats/wire.md §Forks.
 """
@@ -26,7 +26,7 @@ from mesh.gossip.ranges import LaneKey
 @define
 class BranchFetch:
     """
-    The download from one peer of the history declared valid for a log with conflicting entries.
+    The download from one peer of a forked lane's selected branch.
 
     It walks the entry headers from that branch's newest entry back to one that is stored locally,
     and is abandoned if that is incomplete at *until_ms*. Only the oldest `BRANCH_IDS_MAX` entry ids
@@ -83,12 +83,7 @@ class BranchFetch:
         return SearchFailed("the branch has no valid start") if self.requested[0] == 1 else None
 
     def missing(self, is_stored: Callable[[int, bytes], bool]) -> tuple[bytes, ...]:
-        """
-        Return the ids of the next log entries to request from the peer, oldest first.
-
-        They belong to the history being downloaded. Ids of entries that have been stored in the
-        meantime are dropped.
-        """
+        """Return the next ids to request, lowest first, dropping those that are now stored."""
         while self.ids and is_stored(self.seq - self.depth + 1, self.ids[-1]):
             self.ids.pop()
             self.depth -= 1

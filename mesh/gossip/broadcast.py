@@ -5,7 +5,7 @@ The eager links for one author form a tree rooted at that author, so each node r
 about once. Announcements route around breaks in the tree. Anti-entropy delivers whatever both miss
 (a full send buffer, a peer far behind), so correctness never depends on broadcast.
 
-A peer's position is one number per log. Logs have no gaps, so a peer that has an entry also has,
+A peer's position is one number per lane. Lanes have no gaps, so a peer that has an entry also has,
 or will request, its predecessors. An announcement therefore means "up to here", and a graft means
 "from here on" and is answered from the log.
 
@@ -71,14 +71,14 @@ Position: TypeAlias = tuple[NodeKey, int, int]
 
 @frozen
 class _Origin:
-    """The connection through which an author's latest log entry arrived, and its hop count."""
+    """The link on which an author's latest entry arrived, and its hop count."""
 
     link: int
     hops: int
 
 
 class Broadcast:
-    """The Plumtree state machine that broadcasts new log entries to this node's peers."""
+    """This node's Plumtree state machine."""
 
     __slots__ = (
         "_announce_ms",
@@ -112,7 +112,7 @@ class Broadcast:
         self._links[link] = Link()
 
     def ready(self, link: int, peer: NodeKey) -> None:
-        """Start broadcasting log entries to a peer, registering its connection if it is new."""
+        """Start broadcasting to a peer, registering its link if it is new."""
         state = self._links.setdefault(link, Link())
         state.peer = peer
         state.ready = True
@@ -122,11 +122,7 @@ class Broadcast:
         self._awaited.closed(link)
 
     def blocked(self, link: int) -> None:
-        """
-        Stop pushing log entries to a peer whose send buffer is full.
-
-        The skipped entries are announced to the peer once the buffer drains.
-        """
+        """Stop pushing on a link with a full send buffer; announce instead once it drains."""
         if (state := self._links.get(link)) is not None:
             state.blocked = True
             state.announcements.forget_numbers()
@@ -155,15 +151,15 @@ class Broadcast:
         received: Sequence[Position] = (),
     ) -> list[Effect]:
         """
-        Broadcast newly stored log entries: push them to some peers, announce them to the rest.
+        Push and announce newly stored entries.
 
         Args:
-            entries: In the order stored, so that each author's log ascends.
-            source: The peer connection that delivered them, or None if this node wrote them.
-            now: The current monotonic and wall-clock time.
+            entries: In the order stored, so that each lane ascends.
+            source: The link that delivered them, or None for local entries.
+            now: Both clocks.
             hops: The hop count of the push that delivered them, or None if it was not a push.
-            received: The positions of those that *source* sent. The others had been waiting in a
-                buffer for their predecessors, and are announced to *source* too.
+            received: Those that *source* sent. The others were buffered, and are announced to it
+                too.
         """
         effects: list[Effect] = []
         positions = [position_of(entry) for entry in entries]
@@ -195,11 +191,7 @@ class Broadcast:
     def _push_or_announce(
         self, link: int, positions: Sequence[Position], source: int | None, hops: int, now: Now
     ) -> Iterable[int]:
-        """
-        Yield the indexes of the new log entries to push to one peer in full.
-
-        For the other entries that the peer lacks, queue only an announcement.
-        """
+        """Select the entries to push on a link, and announce the others that its peer lacks."""
         state = self._links[link]
         for i, (author, lane, seq) in enumerate(positions):
             if not state.lacks(author, lane, seq):
@@ -215,7 +207,7 @@ class Broadcast:
                 self._announce_soon(now)
 
     def _hops_of(self, author: NodeKey) -> int:
-        """Return the hop count to put on this author's log entries when sending them to peers."""
+        """Return the hop count to put on this author's entries when sending them to peers."""
         if author == self._node:
             return 0
         origin = self._origins.get(author)
@@ -224,12 +216,7 @@ class Broadcast:
     def _arrived(
         self, positions: Sequence[Position], source: int, hops: int | None
     ) -> list[Effect]:
-        """
-        Stop waiting for announced log entries that have now arrived.
-
-        If a peer that announced them is several hops closer to their author than the peer that
-        pushed them, ask the closer peer to push that author's entries from now on.
-        """
+        """Stop waiting for arrived entries, and graft an announcer that is several hops closer."""
         nearer: dict[NodeKey, GraftRequest] = {}
         for author, lane, seq in positions:
             nearest = self._awaited.arrived((author, lane), seq)
@@ -250,16 +237,13 @@ class Broadcast:
         self, link: int, hops: int, stored: Sequence[Position], already_stored: Sequence[Position]
     ) -> list[Effect]:
         """
-        Update the broadcast tree after the replica has processed log entries pushed by a peer.
-
-        If some were duplicates, one of the peers that sent them is asked to stop pushing that
-        author's entries (a Plumtree prune).
+        Handle the outcome of a push, pruning a link that delivered duplicates.
 
         Args:
-            link: The peer connection on which the push arrived.
-            hops: The hop count of the push.
-            stored: The positions of the entries that were new.
-            already_stored: The positions of the entries that this node already had.
+            link: The link that it arrived on.
+            hops: Its hop count.
+            stored: The newly stored entries.
+            already_stored: The entries that were already here.
         """
         state = self._links.get(link)
         if state is None:
@@ -298,10 +282,9 @@ class Broadcast:
 
     def _link_to_prune(self, link: int, peer: NodeKey, author: NodeKey) -> int | None:
         """
-        Choose which of two peers that sent the same entry should stop pushing its author's log.
+        Choose which of two links to prune after a duplicate; None keeps both.
 
-        Return that peer's connection id, or None to keep both. A direct connection to the author is
-        kept in preference, and otherwise the connection that delivered first.
+        The author's own link is kept in preference, and otherwise the one that delivered first.
         """
         origin = self._origins.get(author)
         first = self._links.get(origin.link) if origin is not None else None
@@ -322,7 +305,7 @@ class Broadcast:
         return [Send(link, self._encode(Prune(tuple(part), rest))) for part in parts]
 
     def _graft(self, requests: Sequence[GraftRequest]) -> list[Effect]:
-        """Ask peers to push some authors' missing and future log entries (a Plumtree graft)."""
+        """Ask peers to push some authors' missing and future entries."""
         missed: dict[int, list[GraftItem]] = {}
         for request in requests:
             author, lane = request.lane
@@ -334,11 +317,7 @@ class Broadcast:
     # Messages
 
     def handle(self, link: int, message: TreeMessage, now: Now) -> list[Effect]:
-        """
-        Handle a peer's Plumtree control message: an announcement, a graft or a prune.
-
-        Messages from peers that have not been verified yet are ignored.
-        """
+        """Handle a broadcast control message. Those from unverified peers are ignored."""
         state = self._links.get(link)
         if state is None or not state.ready:
             return []
@@ -375,7 +354,7 @@ class Broadcast:
                 )
 
     def _is_only_source(self, link: int, author: NodeKey) -> bool:
-        """Whether no peer but the one on *link* is expected to push this author's log entries."""
+        """Whether no other link is expected to push the author's entries."""
         origin = self._origins.get(author)
         if origin is None or origin.link == link or origin.link not in self._links:
             return True
@@ -384,11 +363,7 @@ class Broadcast:
     def _on_graft(
         self, link: int, state: Link, missed: Sequence[GraftItem], now: Now
     ) -> list[Effect]:
-        """
-        Send a peer the log entries that it requested as missing, and push future ones too.
-
-        Entries beyond the byte limit of one response are only announced.
-        """
+        """Push the peer's missing and future entries; announce those that exceed the budget."""
         effects: list[Effect] = []
         budget = GRAFT_BYTES_MAX
         for item in missed:
@@ -423,7 +398,7 @@ class Broadcast:
             self._announce_ms = now.mono_ms + HAVE_DELAY_MS
 
     def tick(self, now: Now) -> list[Effect]:
-        """Send queued announcements of new log entries, and request those overdue from peers."""
+        """Send queued announcements of new entries, and request those overdue from peers."""
         effects: list[Effect] = []
         if self._announce_ms is not None and self._announce_ms <= now.mono_ms:
             self._announce_ms = None
@@ -448,7 +423,7 @@ class Broadcast:
         return state.blocked, state.unanswered
 
     def status(self) -> tuple[LinkPush, ...]:
-        """Return the broadcast counters of each peer connection, ordered by connection id."""
+        """Return the broadcast counters of each link, ordered by link id."""
         return tuple(self._links[link].status(link) for link in sorted(self._links))
 
 
@@ -457,7 +432,7 @@ def position_of(entry: Entry) -> Position:
 
 
 def batches(items: Sequence[bytes]) -> Iterable[tuple[bytes, ...]]:
-    """Split encoded log entries, in order, into batches that each fit in one push message."""
+    """Split *items*, in order, into batches that each fit one message."""
     batch: list[bytes] = []
     size = 0
     for item in items:

@@ -1,9 +1,9 @@
 """
-Log comparison with one peer: summary hashes (roots) first, then each log's head (rows).
+Comparison of frontiers with one peer: roots first, then rows.
 
 Missing entries are queued for fetching (`Session.wants`). An exchange that gains nothing is
 followed by a pause, so two nodes that cannot agree (one withholds entries or lies) only compare
-summary hashes periodically.
+roots periodically.
 """
 
 from __future__ import annotations
@@ -54,11 +54,7 @@ class Comparison:
         return [self._send(session, Roots(*roots, nonce))]
 
     def on_roots(self, session: Session, message: Roots, now: Now) -> list[Effect]:
-        """
-        Reply to a peer's summary hashes of its logs with those of this node's logs.
-
-        If they match, the two nodes are in sync, so this node postpones its own next comparison.
-        """
+        """Answer a peer's roots with ours. If they match, postpone our own comparison."""
         if session.blocked:
             return []
         roots = self._replica.roots()
@@ -71,11 +67,7 @@ class Comparison:
         return [self._send(session, RootsReply(*roots, message.nonce, equal))]
 
     def on_reply(self, session: Session, message: RootsReply, now: Now) -> list[Effect]:
-        """
-        Handle a peer's reply to a log comparison, and start a sync if the summary hashes differ.
-
-        The hashes are compared locally; the reply's own `equal` flag is not trusted.
-        """
+        """Start an exchange if a reply's roots differ from ours; its `equal` is not trusted."""
         request = session.roots_request
         if request is None or request.nonce != message.nonce:
             return []
@@ -110,11 +102,7 @@ class Comparison:
         session.full = False
 
     def begin(self, session: Session, now: Now) -> list[Effect]:
-        """
-        Start an anti-entropy exchange by sending a peer the latest position (head) of each log.
-
-        If the two nodes are known to have been in sync before, only logs changed since are listed.
-        """
+        """Send a peer the rows that changed since both were last in sync, or all rows."""
         if session.blocked:
             return []
         common = None if session.full else self._common.of_peer(session.peer)
@@ -145,14 +133,11 @@ class Comparison:
 
     def on_rows(self, session: Session, rows: Rows, now: Now) -> tuple[list[Effect], list[Effect]]:
         """
-        Handle one message of a peer's list of the latest position (head) of each of its logs.
-
-        The list is either the peer's request to compare, or its response to this node's request.
+        Handle one message of a peer's rows, whether a request or a response.
 
         Returns:
-            Two lists of messages to send: evidence of forked logs that the peer lacks, and this
-                node's response. The caller must send its requests for entries between the two, so
-                that the peer has them by the time it has the whole response.
+            Fork proofs, and the parts of the response. Requests must be sent between the two, so
+            that the peer knows of them by the time it has the whole response.
         """
         if rows.exchange & 1 == session.parity:
             return self._on_response(session, rows, now), []
@@ -192,12 +177,7 @@ class Comparison:
     def _process_rows(
         self, session: Session, rows: Iterable[FrontierRow], now: Now
     ) -> list[Effect]:
-        """
-        Compare a peer's latest position in each log with ours, and queue missing entries to fetch.
-
-        Return messages with any evidence, new to the peer, that an author signed conflicting
-        entries.
-        """
+        """Queue the lanes in which the peer is ahead, and return the fork proofs that it lacks."""
         effects: list[Effect] = []
         trusted = now.mono_ms >= session.backoff_until_ms
         for theirs in rows:
@@ -218,7 +198,7 @@ class Comparison:
         return effects
 
     def _target(self, mine: FrontierRow, theirs: FrontierRow) -> int:
-        """Return the sequence number up to which a peer's copy of a log is worth fetching."""
+        """Return the seq up to which a peer's copy of a lane is worth fetching."""
         if not mine.proof:
             end = self._replica.end(mine.author, mine.lane)
             return theirs.seq if end is None else min(theirs.seq, end)
@@ -227,11 +207,7 @@ class Comparison:
         return theirs.seq if proof is None else min(theirs.seq, proof[0].header.seq - 1)
 
     def finish(self, session: Session, now: Now) -> list[Effect]:
-        """
-        End a round of anti-entropy with a peer, and start or schedule the next log comparison.
-
-        Comparing again at once lets the status report "in sync" promptly.
-        """
+        """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
         gained, initiated, served = session.gained, session.initiated, session.served
         session.busy = session.gained = session.initiated = session.served = False
         if gained:

@@ -1,10 +1,10 @@
 """
-Comparison of two nodes' log heads (frontier rows), and the shared history that shortens it.
+Comparison of two nodes' frontier rows, and the shared history that shortens it.
 
-The initiator sends its log heads, sorted, in several messages: all heads, or those changed since a
-summary hash (root) that both have confirmed. The responder merges each message with its own heads
-and returns those of the logs in which it has more. After one round trip both know what they lack,
-and neither has stored the other's list.
+The initiator sends its rows, sorted, in several messages: all of them, or those changed since a
+root that both have confirmed. The responder merges each message with its own rows and returns those
+of the lanes in which it has more. After one round trip both know what they lack, and neither has
+stored the other's list.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ _DOMAIN_COMMON: Final = b"worknode-mesh/v1/common\0"
 
 
 def key_of(row: FrontierRow) -> LaneKey:
-    """Return the key that identifies and sorts the log that *row* describes: (log type, author)."""
+    """Return the key that identifies and sorts a row: (lane, author)."""
     return (row.lane, row.author)
 
 
 def all_rows(replica: ReplicaPort) -> list[FrontierRow]:
-    """Return the latest position (head) of every stored log, sorted by log type and author."""
+    """Return the row of every stored lane, ascending by (lane, author)."""
     return [*replica.rows(0), *replica.rows(1)]
 
 
 @frozen
 class Difference:
-    """How this node's copy of an author's log differs from a peer's, going by the last entries."""
+    """How this node's copy of a lane differs from a peer's, going by their heads."""
 
     #: The peer has entries beyond the local head.
     want: bool
@@ -52,7 +52,7 @@ class Difference:
 
 
 def compare(mine: FrontierRow, theirs: FrontierRow) -> Difference:
-    """Work out how this node's copy of an author's log differs from a peer's, from their heads."""
+    """Work out how this node's copy of a lane differs from a peer's, from their heads."""
     same_seq = mine.seq == theirs.seq
     differ = same_seq and mine.seq > 0 and mine.head != theirs.head
     branch = bool(mine.proof) and mine.proof == theirs.proof and mine.head != theirs.head
@@ -76,18 +76,14 @@ def parts_of(exchange: int, base: bytes, rows: Sequence[FrontierRow]) -> Iterato
 
 @define
 class PartSequence:
-    """Checks that a multi-message list of a peer's log positions arrives in order and sorted."""
+    """Checks that the messages of a peer's list of rows arrive in order and sorted."""
 
     exchange: int
     _next: int = 0
     _last: LaneKey = (-1, NodeKey(b""))
 
     def accept(self, rows: Rows) -> bool:
-        """
-        Whether *rows* is the next message expected in a peer's list of log positions.
-
-        If it is, the message after it is expected from then on.
-        """
+        """Whether *rows* is the next expected message of the list; if so, advance."""
         if rows.exchange != self.exchange or rows.part != self._next:
             return False
         if rows.rows:
@@ -100,11 +96,7 @@ class PartSequence:
 
 @define
 class RowMerge:
-    """
-    The progress of this node's response to a peer's sorted list of its logs' latest positions.
-
-    The peer's list arrives in several messages, and each is merged with the local list in turn.
-    """
+    """The state of a response that merges this node's rows with a peer's, message by message."""
 
     parts: PartSequence
     #: The local rows that may differ: all, or those changed since the base.
@@ -113,12 +105,7 @@ class RowMerge:
     sent: int = 0
 
     def merge_part(self, rows: Rows, replica: ReplicaPort) -> list[FrontierRow]:
-        """
-        Merge one message of a peer's sorted list of log heads with this node's own list.
-
-        Return the local heads, up to the last log in the message, of the logs for which this node
-        has something that the peer lacks.
-        """
+        """Return the local rows, up to this message's last, that have something the peer lacks."""
         theirs = {key_of(row): row for row in rows.rows}
         end = max(theirs, default=(-1, NodeKey(b"")))
         offered = {}
@@ -139,11 +126,9 @@ class RowMerge:
 
     def messages(self, rows: Rows, offered: Sequence[FrontierRow]) -> Iterator[Rows]:
         """
-        Yield this node's reply to one message of a peer's list of how far it has each author's log.
+        Yield the response to the message *rows*, made of the local rows *offered*.
 
-        *rows* is that message, and *offered* is the local position of each log in which this node
-        has something that the peer lacks. If *rows* ends the peer's list, the reply is marked as
-        ended too.
+        The last part of the peer's list ends the response.
         """
         if not offered and not rows.last:
             return
@@ -155,12 +140,10 @@ class RowMerge:
 
 class CommonRoots:
     """
-    Remembers when each peer last had the same logs as this node, so later syncs send only changes.
+    The roots that a peer confirmed as equal, with our version at the time.
 
-    Each record is a hash that summarizes the logs, and the local replica's change counter (version)
-    at the time. Records are kept in memory only, so the first sync after a restart lists all logs.
-    A remembered version is always durable, because messages are sent after the commit that they
-    depend on.
+    They are kept in memory only, so the first exchange after a restart sends all rows. A remembered
+    version is always durable, because messages are sent after the commit that they depend on.
     """
 
     __slots__ = ("_by_peer", "_versions")
@@ -176,11 +159,7 @@ class CommonRoots:
         _put(self._by_peer, peer, base)
 
     def of_peer(self, peer: NodeKey) -> tuple[bytes, int] | None:
-        """
-        Return the logs' summary hash and local change counter from when *peer* was last in sync.
-
-        Return None if there is no such record.
-        """
+        """Return the root and local version from when *peer* was last in sync, or None."""
         base = self._by_peer.get(peer, b"")
         version = self._versions.get(base)
         return None if version is None else (base, version)

@@ -69,7 +69,7 @@ class OpenLink:
 
 
 class Membership:
-    """The state machine that tracks a node's peers and connections, and decides when to dial."""
+    """Links, dials and known peers of one node."""
 
     __slots__ = (
         "_by_peer",
@@ -88,11 +88,7 @@ class Membership:
     def __init__(
         self, node: NodeKey, peers: Iterable[tuple[NodeKey, bytes]], random: Random
     ) -> None:
-        """
-        Load the known *peers* from their stored (public key, encoded record) pairs.
-
-        *random* provides the jitter for redial delays.
-        """
+        """Start from the stored *peers*, as (node, data). *random* provides the redial jitter."""
         self._node = node
         self.random = random
         #: Selects the due targets to dial, and postpones the others.
@@ -150,11 +146,7 @@ class Membership:
     def accepted(
         self, link: int, addresses: Iterable[Address], name: str, now: Now
     ) -> list[Effect]:
-        """
-        Store a peer's name and addresses after its opening (hello) message has been accepted.
-
-        The redial backoff is reset when this connection closes.
-        """
+        """Remember a peer whose hello was accepted. The backoff is reset when this link closes."""
         self._is_deadline_stale = True
         opened = self._links.get(link)
         if opened is None:
@@ -193,11 +185,7 @@ class Membership:
         return self._dial_due(now) if is_due else []
 
     def forget(self, node: NodeKey) -> list[Effect]:
-        """
-        Delete a peer's addresses and stored record, so that it is not dialled again.
-
-        An existing connection to it stays open.
-        """
+        """Stop dialling this peer. An existing link stays open."""
         self._is_deadline_stale = True
         target = self.targets.get(node)
         if target is None:
@@ -222,11 +210,11 @@ class Membership:
         return self._due_ms
 
     def is_in_use(self, link: int) -> bool:
-        """Whether peer connection *link* is in use: not closed or rejected as a duplicate."""
+        """Whether link *link* is in use: not closed or rejected as a duplicate."""
         return link in self._links
 
     def link_of(self, node: NodeKey) -> int | None:
-        """Return the id of the connection to peer *node*, or None if there is none."""
+        """Return the link to a peer, if any."""
         return self._by_peer.get(node)
 
     def peers_view(self) -> tuple[PeerView, ...]:
@@ -321,9 +309,9 @@ class Membership:
 
     def _target(self, key: _Key) -> Target:
         """
-        Return the dialling state for a peer or address, creating it if necessary.
+        Return the record of a peer or address to dial, creating it if necessary.
 
-        At the limit on unverified peers and addresses, creating one evicts the oldest of them.
+        At the limit on unverified ones, creating one evicts the oldest of them.
         """
         if (target := self.targets.get(key)) is not None:
             return target
@@ -443,13 +431,13 @@ class Membership:
 
 def newer_wins(old: OpenLink, new: LinkOpened, *, node: NodeKey, now: Now) -> bool:
     """
-    Whether a newly opened connection should replace the existing one to the same peer.
+    Whether a newly opened link should replace the existing one to the same peer.
 
-    If both nodes dialled at about the same time, the connection dialled by the node with the lower
-    key wins, so both sides keep the same one. If the same node dialled both, the newer wins, since
-    that node would not have redialled while the old one worked. The newer also wins if the old one
-    is much older: either the old one is dead, or the caller runs from a copy of the peer's data
-    directory, and must be accepted so that it can detect that its key is in use twice.
+    If both nodes dialled at about the same time, the link dialled by the node with the lower key
+    wins, so both sides keep the same one. If the same node dialled both, the newer wins, since that
+    node would not have redialled while the old one worked. The newer also wins if the old one is
+    much older: either the old one is dead, or the caller runs from a copy of the peer's home, and
+    must be accepted so that it can detect that its key is in use twice.
     """
     if old.outbound == new.outbound or now.mono_ms >= old.opened_ms + SIMULTANEOUS_DIAL_MS_MAX:
         return True

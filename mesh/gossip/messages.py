@@ -21,7 +21,7 @@ EXT_NAME: Final = 1
 
 
 class GoodbyeCode(IntEnum):
-    """The machine-readable reason for closing a peer connection, sent with a text for people."""
+    """The machine-readable reason for closing a link, sent with a text for people."""
 
     NOT_A_MEMBER = 1
     TICKET_USED = 2
@@ -36,12 +36,7 @@ class GoodbyeCode(IntEnum):
 
 @frozen
 class Join:
-    """
-    The credentials that a new node presents to a peer when it joins the mesh.
-
-    They are the chain of signed grants that admits it, and optionally a signature that proves that
-    it has the secret of its invitation (ticket).
-    """
+    """A joining node's grant chain, with an optional signature that proves it has the ticket."""
 
     chain: tuple[bytes, ...]
     signature: bytes
@@ -50,11 +45,10 @@ class Join:
 @frozen
 class Hello:
     """
-    The first message that each side sends on a peer connection, describing itself.
+    The first message from each side.
 
-    Each node writes two logs, one of permissions and one of data. `your_heads` reports the latest
-    entry that the sender has of each of the receiver's, as headers signed by the receiver. `ext`
-    contains extension (key, value) pairs sorted by key; unknown keys are ignored.
+    `your_heads` gives the sender's heads of the receiver's two lanes, as the receiver's own signed
+    headers. `ext` contains pairs sorted by key; unknown keys are ignored.
     """
 
     proto_min: int
@@ -73,22 +67,18 @@ class Hello:
 
     @property
     def name(self) -> str:
-        """The name of the node that sent this message, or an empty string if it sent none."""
+        """The node's name, or an empty string."""
         return next((str(value) for key, value in self.ext if key == EXT_NAME), "")
 
     @property
     def roots(self) -> tuple[bytes, bytes]:
-        """The two Merkle roots that summarize the permission and data logs the sender stores."""
+        """The sender's frontier roots, of the authority lanes and of the data lanes."""
         return self.auth_root, self.data_root
 
 
 @frozen
 class Goodbye:
-    """
-    The last message on a peer connection, with the reason for closing; sent on a best-effort basis.
-
-    `code` is a `GoodbyeCode` value, or one from a newer version that this node does not know.
-    """
+    """The last message on a link, sent if there is time. `code` may be unknown to this node."""
 
     code: int
     text: str
@@ -116,11 +106,10 @@ class RootsReply:
 @frozen
 class Rows:
     """
-    One message of a list that gives the latest position (head) of each log that the sender stores.
+    One message of a list of rows: all if *base* is empty, else those changed since that root.
 
-    If *base* is empty the list covers all logs; otherwise only those changed since the state with
-    that summary hash. The node that starts a sync sends its list. The peer responds, under the same
-    exchange number, with the heads of the logs in which it has something that the first lacks.
+    The initiator sends its rows. The other side responds under the same exchange number with the
+    rows in which it has something that the initiator lacks.
     """
 
     exchange: int
@@ -132,18 +121,14 @@ class Rows:
 
 @frozen
 class NeedFull:
-    """
-    A request that a peer list the latest position of all its logs, not only the changed ones.
-
-    It is sent when this node no longer knows the earlier state that the peer's list was based on.
-    """
+    """A request for all rows: the sender no longer knows the base of a list of changed ones."""
 
     exchange: int
 
 
 @frozen
 class Range:
-    """A range of one author's log entries, from sequence number *first* to *last* inclusive."""
+    """The entries *first* to *last*, inclusive, of one lane."""
 
     author: NodeKey
     lane: int
@@ -153,7 +138,7 @@ class Range:
 
 @frozen
 class Get:
-    """A request for ranges of log entries, up to *budget* bytes but at least one entry."""
+    """A request for ranges of entries, up to *budget* bytes but at least one entry."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -162,7 +147,7 @@ class Get:
 
 @frozen
 class Entries:
-    """A peer's response with requested log entries; *done* is false if cut short by a limit."""
+    """A peer's response with requested entries; *done* is false if cut short by a limit."""
 
     request: int
     entries: tuple[bytes, ...]
@@ -171,7 +156,7 @@ class Entries:
 
 @frozen
 class GetById:
-    """A request for log entries by id, even if they conflict with others by the same author."""
+    """A request for entries by id, on any branch."""
 
     request: int
     ids: tuple[bytes, ...]
@@ -179,7 +164,7 @@ class GetById:
 
 @frozen
 class GetHeaders:
-    """A request to a peer for the signed headers of the entries at *seqs* in one author's log."""
+    """A request to a peer for the signed headers of the entries at *seqs* in a lane."""
 
     request: int
     author: NodeKey
@@ -189,7 +174,7 @@ class GetHeaders:
 
 @frozen
 class Headers:
-    """A peer's response with the requested log entry headers, in order; None for any it lacks."""
+    """A peer's response with the requested entry headers, in order; None for any it lacks."""
 
     request: int
     author: NodeKey
@@ -208,10 +193,9 @@ class ForkProof:
 @frozen
 class Push:
     """
-    A peer message with new log entries, sent unasked along the broadcast tree or on request.
+    New entries, sent eagerly or in response to a graft.
 
-    `hops` is the number of connections that the entries crossed before this one: 0 if the sender is
-    their author. The Plumtree paper calls it the round.
+    `hops` counts the links crossed before this one: 0 from the author (the paper's round).
     """
 
     entries: tuple[bytes, ...]
@@ -221,10 +205,9 @@ class Push:
 @frozen
 class HaveItem:
     """
-    One item of an announcement: the sender has an author's log up to sequence number *seq*.
+    An announcement that the sender has a lane up to *seq*, and is *hops* from its author.
 
-    *number* abbreviates the author's public key on this connection, and *hops* is the sender's
-    distance from the author in the broadcast tree.
+    *number* abbreviates the author's key on this link.
     """
 
     number: int
@@ -236,11 +219,10 @@ class HaveItem:
 @frozen
 class Have:
     """
-    A peer message that announces new log entries without their content (Plumtree's IHAVE).
+    An announcement of entries that were not pushed (the paper's IHAVE).
 
-    To save space, each author's key is sent only once per connection: the keys in *authors* get
-    consecutive numbers, starting at *first*. The announced log positions in `held` refer to authors
-    by those numbers, and are sorted by author number and log type.
+    Each author's key is sent once per link: *authors* get consecutive numbers from *first*. `held`
+    refers to authors by number and is sorted by (number, lane).
     """
 
     first: int
@@ -250,7 +232,7 @@ class Have:
 
 @frozen
 class GraftItem:
-    """One item of a request for missing entries: an author's log beyond position *after*."""
+    """One item of a request for missing entries: a lane beyond position *after*."""
 
     author: NodeKey
     lane: int
@@ -259,7 +241,7 @@ class GraftItem:
 
 @frozen
 class Graft:
-    """A request that a peer push some authors' missing and future log entries (Plumtree GRAFT)."""
+    """A request to push some authors' missing and future entries: Plumtree's GRAFT."""
 
     missed: tuple[GraftItem, ...]
 
@@ -267,10 +249,9 @@ class Graft:
 @frozen
 class Prune:
     """
-    A request that a peer announce some authors' log entries without pushing them (Plumtree PRUNE).
+    A request to announce these authors' entries on this link instead of pushing them.
 
-    If *rest* is true, it also applies to every author whose entries the peer has not yet pushed on
-    this connection, except the peer itself.
+    *rest* extends it to all authors not yet pushed on this link, except the receiver.
     """
 
     authors: tuple[NodeKey, ...]
@@ -279,7 +260,7 @@ class Prune:
 
 @frozen
 class PeerAddresses:
-    """A node's public key and the network addresses on which it is reported to listen."""
+    """The listen addresses that a node has reported."""
 
     node: NodeKey
     addresses: tuple[Address, ...]
@@ -288,9 +269,9 @@ class PeerAddresses:
 @frozen
 class Peers:
     """
-    A peer exchange message: the addresses of other nodes that the sender knows, sorted by key.
+    The addresses of other nodes that the sender knows, ascending by key.
 
-    The addresses are unverified hints; only a handshake proves which node listens on one.
+    They are unverified hints; only a handshake proves which node listens on one.
     """
 
     peers: tuple[PeerAddresses, ...]
@@ -298,11 +279,7 @@ class Peers:
 
 @frozen
 class Clock:
-    """
-    A peer message with the sender's wall-clock time, sent after that clock was adjusted.
-
-    It replaces the time that the sender reported when the connection opened.
-    """
+    """The sender's wall clock after an adjustment. It replaces the value in its hello."""
 
     wall_ms: int
 

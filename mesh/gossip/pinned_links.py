@@ -15,11 +15,7 @@ PIN_MS: Final = 5_000
 
 
 def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
-    """
-    Keep a connection to peer *node* for the next few seconds, even if gossip does not need it.
-
-    If the peer was not dialled because there are enough other connections, dial it now.
-    """
+    """Keep the link to *node* for a few seconds, dialling it now if it was skipped as unneeded."""
     target = membership.targets.get(node)
     if target is None:
         return []

@@ -1,9 +1,8 @@
 """
-Fetching from one peer: missing log entries, branches of forked logs, and fork evidence.
+Fetching from one peer: missing entries, branches of forked lanes, and fork evidence.
 
-Each connection has one request for entries (a window) in flight, and each log is requested on one
-connection at a time. Entries that a peer advertises but does not send are reported and requested
-from other peers.
+One request for entries, a *window*, is in flight per link, and each lane on one link at a time.
+Entries that a peer advertises but does not send are reported and requested from other peers.
 """
 
 from __future__ import annotations
@@ -24,11 +23,7 @@ from mesh.gossip.session import Session, Window
 
 
 class Pull:
-    """
-    The part of anti-entropy that fetches missing log entries, asking one peer for each log.
-
-    Another peer is asked for the same log only after that request has ended or timed out.
-    """
+    """The part of anti-entropy that fetches missing entries, each lane from one peer at a time."""
 
     __slots__ = ("_encode", "_in_flight", "_replica")
 
@@ -43,7 +38,7 @@ class Pull:
     # The peer's requests
 
     def serve(self, session: Session, request: PullRequest, now: Now) -> list[Effect]:
-        """Respond to a peer's request for log entries or headers, once the send buffer allows."""
+        """Respond to a request for entries or headers, or hold it until the link drains."""
         if session.blocked:
             session.deferred_requests[type(request)] = request
             return []
@@ -55,7 +50,7 @@ class Pull:
     # This node's requests
 
     def send_requests(self, session: Session, now: Now) -> list[Effect]:
-        """Send a peer the next requests for missing log entries, unless its send buffer is full."""
+        """Send a peer the next requests for missing entries, unless its send buffer is full."""
         if session.blocked:
             return []
         effects: list[Effect] = []
@@ -107,11 +102,7 @@ class Pull:
         return _warn(session, "repair.unkept", ("lanes", lanes), now)
 
     def on_entries(self, session: Session, message: Entries) -> bool:
-        """
-        Record which of the logs requested from a peer gained entries from its response.
-
-        Return False, and change nothing, if the response is not for the outstanding request.
-        """
+        """Record which lanes a response advanced. Ignore an unrequested one and return False."""
         window = session.window
         if window is None or window.request != message.request:
             return False
@@ -157,11 +148,7 @@ class Pull:
             session.mark_progress(now.mono_ms)
 
     def on_fork_proved(self, session: Session, key: LaneKey) -> None:
-        """
-        Stop requesting a log from a peer past the position where its author signed two entries.
-
-        Of the two histories that follow, the one declared valid is fetched separately, by entry id.
-        """
+        """Stop requesting a lane beyond its proven fork. The selected branch is fetched by id."""
         proof = self._replica.fork_proof(key[1], key[0])
         if proof is not None:
             session.wants.cap(key, proof[0].header.seq - 1)
@@ -175,11 +162,9 @@ class Pull:
         self, session: Session, message: Headers, now: Now
     ) -> tuple[list[Effect], ForkFound | None]:
         """
-        Use the entry headers that a peer returned to continue a search through a forked log.
+        Continue the search for a fork, or for a selected branch, with a peer's headers.
 
-        A log forks when its author signs two entries at one position. The search is either for that
-        position, or for the entries of the branch that an authorized member has since declared
-        valid. Return the effects to run, and the evidence of the fork if it was just found.
+        Return the effects, and the fork's proof if it was just found.
         """
         branch = session.branch
         if branch is not None and branch.request == message.request:
@@ -230,12 +215,7 @@ class Pull:
         return self._fetch_branch(session, branch, now)
 
     def _fetch_branch(self, session: Session, branch: BranchFetch, now: Now) -> list[Effect]:
-        """
-        Request the missing entries of a log's valid branch from a peer, oldest first.
-
-        A log has branches if its author signed conflicting entries; an authorized member then
-        declares one of them valid.
-        """
+        """Request the missing entries of a forked lane's selected branch, lowest first."""
         lane, author = branch.key
         ids = branch.missing(lambda seq, entry_id: self._replica.holds(author, lane, seq, entry_id))
         if not ids:
@@ -248,11 +228,7 @@ class Pull:
     def on_branch_entries(
         self, session: Session, message: Entries, now: Now
     ) -> list[Effect] | None:
-        """
-        Continue downloading one of a log's conflicting histories after a peer sent some entries.
-
-        Return the effects to run, or None if the message is not a response to that download.
-        """
+        """Handle requested entries of a forked lane's branch. Return None if unrequested."""
         if session.fetch is None or session.fetch.request != message.request:
             return None
         session.fetch = None

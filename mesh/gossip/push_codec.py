@@ -29,7 +29,7 @@ Fields: TypeAlias = tuple[Value, ...]
 
 
 def seq_max(lane: int) -> int:
-    """Return the highest sequence number allowed in a log of grants (*lane* 0) or of data (1)."""
+    """Return the highest seq allowed in *lane*."""
     return AUTHORITY_SEQ_MAX if lane == 0 else INT_MAX
 
 
@@ -44,7 +44,7 @@ def read_flag(value: Value, what: str) -> bool:
 
 
 def read_encoded(value: Value) -> tuple[bytes, ...]:
-    """Read the list of still-encoded log entries in a peer message, checking only their sizes."""
+    """Read a list of encoded entries, checking only their size."""
     items = array(value, "entries", most=ENTRIES_MAX)
     return tuple(binary(item, "entry", most=ENTRY_BYTES_MAX) for item in items)
 

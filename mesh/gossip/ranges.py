@@ -1,9 +1,9 @@
 """
-The logs (lanes) to fetch from each peer, and the connection on which each is being requested.
+The lanes to fetch from each peer, and the link on which each is being requested.
 
-A want is a log and a target sequence number. Each request starts after the last locally stored
-entry, so an interrupted transfer wastes at most one response. Authority logs come first. A log is
-requested on one connection at a time (`InFlight`, shared by all connections).
+A want is a lane and a target seq. Each request starts after the last locally stored entry, so an
+interrupted transfer wastes at most one response. Authority lanes come first. A lane is requested on
+one link at a time (`InFlight`, shared by all links).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ LaneKey = tuple[int, NodeKey]
 
 
 class InFlight:
-    """Tracks which peer connection is fetching each author's log, to avoid duplicate requests."""
+    """Tracks which link is fetching each lane, to avoid duplicate requests."""
 
     __slots__ = ("_reservations",)
 
@@ -32,7 +32,7 @@ class InFlight:
         self._reservations[key] = (link, now_ms + IN_FLIGHT_MS_MAX)
 
     def is_available(self, key: LaneKey, link: int, now_ms: int) -> bool:
-        """Whether a log may be requested on peer connection *link*: no other one is fetching it."""
+        """Whether a lane may be requested on link *link*: no other one is fetching it."""
         reservation = self._reservations.get(key)
         return reservation is None or reservation[0] == link or reservation[1] <= now_ms
 
@@ -50,11 +50,11 @@ class InFlight:
 @define
 class Wants:
     """
-    The logs to fetch from one peer, each with the last sequence number that the peer advertises.
+    The lanes to fetch from one peer, each with the last seq that the peer advertises.
 
-    A log is *stalled* if a request for it added no entries. Stalled logs are retried in another
+    A lane is *stalled* if a request for it added no entries. Stalled lanes are retried in another
     pass when nothing else is left, and only if the previous pass made progress. Retries are needed
-    because one log's entries may be acceptable only after a grant in another log has arrived. A
+    because one lane's entries may be acceptable only after a grant in another lane has arrived. A
     false advertisement costs at most `PASSES_MAX` requests.
     """
 
@@ -69,11 +69,7 @@ class Wants:
         return len(self._targets)
 
     def add(self, key: LaneKey, target: int) -> None:
-        """
-        Queue a log to be fetched from the peer up to sequence number *target*.
-
-        If the queue is full, the log is skipped; a later sync finds it again.
-        """
+        """Queue a lane for fetching up to *target*. If the queue is full, a later sync finds it."""
         if not self._targets:
             # Further wants belong to a new session.
             self.clear()
@@ -99,7 +95,7 @@ class Wants:
         self._stalled.discard(key)
 
     def cap(self, key: LaneKey, target: int) -> None:
-        """Lower the sequence number up to which a log is fetched, as later entries are invalid."""
+        """Lower the seq up to which a lane is fetched, as later entries are invalid."""
         if key in self._targets:
             self._targets[key] = min(target, self._targets[key])
 
@@ -110,10 +106,9 @@ class Wants:
 
     def next_pass(self) -> bool:
         """
-        Make the logs for which a peer sent no usable entries eligible to be requested again.
+        Make the stalled lanes eligible again, and return whether a retry is allowed.
 
-        Return whether a retry is allowed: only if fetching other logs has made progress since the
-        last retry, and only a limited number of times.
+        It is only if other lanes have advanced since the last retry, and a limited number of times.
         """
         if not self._has_advanced or self._passes >= PASSES_MAX:
             return False
@@ -129,14 +124,12 @@ class Wants:
         reserved_until: Callable[[LaneKey], int],
     ) -> tuple[Range, ...]:
         """
-        Choose the next ranges of log entries to request from the peer, at most `RANGES_MAX`.
-
-        Logs that are now complete are removed from the queue.
+        Return up to `RANGES_MAX` ranges of entries to request, and forget completed lanes.
 
         Args:
-            stored_seq: Returns the sequence number of the last stored entry of a log.
-            is_available: Returns whether no other peer connection is fetching a log.
-            reserved_until: Returns when another connection's reservation of a log expires.
+            stored_seq: Returns the last stored seq of a lane.
+            is_available: Whether no other link has reserved a lane.
+            reserved_until: Returns when another link's reservation of a lane expires.
         """
         chosen: list[Range] = []
         self.free_ms = 0

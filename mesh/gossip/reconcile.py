@@ -63,12 +63,7 @@ __all__ = ["ForkFound", "LinkSync", "Outcome", "Reconcile"]
 
 @frozen
 class Outcome:
-    """
-    The result of handling an anti-entropy message from a peer.
-
-    It has the effects to run, received log entries to pass to the replica, and evidence that an
-    author signed conflicting entries (forks), whose signatures the caller must verify.
-    """
+    """The result of a message: effects, entries to ingest, and fork proofs still to verify."""
 
     effects: list[Effect]
     entries: tuple[bytes, ...] = ()
@@ -105,7 +100,7 @@ class Reconcile:
         self._touched: dict[int, None] = {}
 
     def _session(self, link: int) -> Session | None:
-        """Return a peer connection's anti-entropy state, and invalidate its cached deadline."""
+        """Return a link's anti-entropy state, and invalidate its cached deadline."""
         self._touched[link] = None
         return self._sessions.get(link)
 
@@ -115,10 +110,10 @@ class Reconcile:
         self, link: int, peer: NodeKey, auth_root: bytes, data_root: bytes, now: Now
     ) -> list[Effect]:
         """
-        Start anti-entropy with a newly accepted peer, given the hashes that summarize its logs.
+        Start anti-entropy with a newly accepted peer, given its roots.
 
-        The node with the lower key starts the comparison, so that only one list of log positions is
-        sent. The other node starts one if it receives nothing for slightly more than
+        The node with the lower key starts the comparison, so that only one list of rows is sent.
+        The other node starts one if it receives nothing for slightly more than
         `REPAIR_INTERVAL_MS`.
         """
         parity = int(self._node > peer)
@@ -133,7 +128,7 @@ class Reconcile:
         return self._comparison.begin(session, now)
 
     def link_closed(self, link: int, now: Now) -> list[Effect]:
-        """Forget a closed peer connection, and ask other peers for the logs it was fetching."""
+        """Forget a closed link, and ask other peers for the lanes it was fetching."""
         self._touched[link] = None
         session = self._sessions.pop(link, None)
         if session is None:
@@ -161,11 +156,7 @@ class Reconcile:
     # Messages
 
     def handle(self, link: int, message: object, now: Now) -> Outcome:
-        """
-        Handle one anti-entropy message from a peer.
-
-        Unsolicited responses, and messages from peers that are not accepted yet, are ignored.
-        """
+        """Handle one message. Unsolicited ones and those on unready links are ignored."""
         session = self._session(link)
         if session is None:
             return Outcome([])
@@ -225,15 +216,14 @@ class Reconcile:
         now: Now,
     ) -> list[Effect]:
         """
-        Continue anti-entropy with a peer after the replica has processed the log entries it sent.
+        Continue after the replica has processed the entries of a response or push.
 
         Args:
-            link: The peer connection on which they arrived.
-            message: The response or unsolicited push that contained them.
-            stored: The author, log type and sequence number of each newly stored entry.
-            mismatches: The logs and sequence numbers at which this node's entry differs from the
-                peer's.
-            now: The current monotonic and wall-clock time.
+            link: The link that they arrived on.
+            message: The response or push.
+            stored: (author, lane, seq) of the newly stored entries.
+            mismatches: ((lane, author), seq) where this node has a different entry.
+            now: Both clocks.
         """
         session = self._session(link)
         if session is None:
@@ -266,16 +256,14 @@ class Reconcile:
         mismatches: Sequence[tuple[LaneKey, int]] = (),
     ) -> list[Effect]:
         """
-        Continue anti-entropy after checking a peer's evidence of conflicting log entries.
-
-        Newly stored evidence of such a conflict (a fork) is forwarded to all peers that lack it.
+        Continue after a peer's fork proofs were verified, and forward the new ones.
 
         Args:
-            link: The peer connection on which the evidence arrived.
-            stored: The author and log type of each log with newly stored evidence.
-            now: The current monotonic and wall-clock time.
-            mismatches: The logs and sequence numbers at which the entry before the fork differs
-                from the local one, which means that the copies diverge even earlier.
+            link: The link that they arrived on.
+            stored: (author, lane) of the newly stored proofs.
+            now: Both clocks.
+            mismatches: ((lane, author), seq) where a fork's predecessor differs from the local
+                entry, so the copies diverge earlier.
         """
         effects: list[Effect] = []
         session = self._session(link)
@@ -288,7 +276,7 @@ class Reconcile:
         return effects + (self._resume(session, now) if session is not None else [])
 
     def gap(self, link: int, author: NodeKey, lane: int, seq: int, now: Now) -> list[Effect]:
-        """Ask the peer that pushed log entry *seq* for the earlier entries that this node lacks."""
+        """Ask the peer that pushed entry *seq* for the earlier entries that this node lacks."""
         session = self._session(link)
         if session is None or now.mono_ms < session.backoff_until_ms:
             return []
@@ -299,10 +287,9 @@ class Reconcile:
 
     def proof_stored(self, author: NodeKey, lane: int) -> list[Effect]:
         """
-        Send every peer that lacks it the evidence that an author signed conflicting log entries.
+        Send a fork proof that the replica itself found to every peer that lacks it.
 
-        Call this when the replica itself detects such a fork. For evidence received from a peer,
-        `forks_done` calls it.
+        For proofs from a peer, `forks_done` does this.
         """
         effects: list[Effect] = []
         key = (lane, author)
@@ -322,7 +309,7 @@ class Reconcile:
 
     @property
     def deadline(self) -> int | None:
-        """When the next anti-entropy timer expires, in monotonic ms; None without peers."""
+        """When `tick` is due, in monotonic ms; None without peers."""
         for link in self._touched:
             session = self._sessions.get(link)
             if session is None:
@@ -372,16 +359,12 @@ class Reconcile:
         return [sync.peer for sync in self.status() if sync.in_sync]
 
     def status(self) -> tuple[LinkSync, ...]:
-        """Return the sync status of each accepted peer connection, ordered by connection id."""
+        """Return the sync status of each accepted link, ordered by link id."""
         version = self._replica.version
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 
     def _all_sessions(self) -> list[tuple[int, Session]]:
-        """
-        Return the anti-entropy state of every peer connection, invalidating cached deadlines.
-
-        The connection that least recently had a turn at fetching log entries comes first.
-        """
+        """Return the sessions of all links, least recently served first, invalidating deadlines."""
         self._touched.update(dict.fromkeys(self._sessions))
         return sorted(self._sessions.items(), key=lambda item: (item[1].reserved_until_ms, item[0]))
 
@@ -392,7 +375,7 @@ class Reconcile:
         return effects
 
     def _resume_others(self, link: int, now: Now) -> list[Effect]:
-        """Let other peer connections request the logs that connection *link* stopped fetching."""
+        """Let other links request the lanes that *link* stopped fetching."""
         effects: list[Effect] = []
         for other, session in self._all_sessions():
             if other != link and session.wants.free_ms:

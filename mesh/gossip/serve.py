@@ -12,11 +12,7 @@ PullRequest = Get | GetById | GetHeaders
 
 
 def respond(query: PullRequest, replica: ReplicaPort) -> Entries | Headers:
-    """
-    Build the response to a peer's request for stored log entries or their headers.
-
-    Whatever the peer asks for, about `WINDOW_BYTES` of entries are read at most.
-    """
+    """Build the response from the stored entries, reading about `WINDOW_BYTES` at most."""
     match query:
         case Get():
             return _ranges(query, replica)

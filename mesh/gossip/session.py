@@ -1,4 +1,4 @@
-"""The anti-entropy state of one peer connection. Every collection in it has a size limit."""
+"""The anti-entropy state of one link. Every collection in it has a size limit."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from mesh.gossip.serve import PullRequest
 
 @frozen
 class RootsRequest:
-    """An unanswered request to a peer to compare logs, with the local log hashes at the time."""
+    """An unanswered request to compare frontiers, with the local roots at the time."""
 
     nonce: int
     roots: tuple[bytes, bytes]
@@ -33,7 +33,7 @@ class RootsRequest:
 
 @frozen
 class Window:
-    """An unanswered request to a peer for log entries: by range, or by id if *ranges* is empty."""
+    """An unanswered request to a peer for entries: by range, or by id if *ranges* is empty."""
 
     request: int
     ranges: tuple[Range, ...]
@@ -58,7 +58,7 @@ class LinkSync:
 
 @define
 class Session:
-    """The state of anti-entropy with one connected peer: open requests, queued work and backoff."""
+    """The anti-entropy state of one ready link."""
 
     link: int
     peer: NodeKey
@@ -125,31 +125,19 @@ class Session:
             self.split[key] = seq
 
     def add_branch(self, key: LaneKey, tip: tuple[int, bytes]) -> None:
-        """
-        Queue the download of the history declared valid for a log with conflicting entries.
-
-        *tip* identifies that history's newest entry. Nothing is queued if the queue is full.
-        """
+        """Queue a forked lane's selected branch, which ends at *tip*, unless the queue is full."""
         if key in self.branches or len(self.branches) < BISECTIONS_MAX:
             self.branches[key] = tip
 
     def next_branch(self, now_ms: int) -> BranchFetch:
-        """
-        Start the next queued download of a log's valid history, which replaces a conflicting one.
-
-        The download that has timed out least often goes first.
-        """
+        """Start downloading the queued branch that has timed out least often."""
         key = min(self.branches, key=lambda key: (self.branch_timeouts.get(key, 0), key))
         timeout_ms = min(BRANCH_WALK_MS_MIN << self.branch_timeouts.get(key, 0), BRANCH_WALK_MS_MAX)
         self.branch = BranchFetch(key, *self.branches.pop(key), now_ms + timeout_ms)
         return self.branch
 
     def branch_timed_out(self, key: LaneKey) -> None:
-        """
-        Record that downloading one of a log's conflicting histories (branches) timed out.
-
-        Other queued branches are then tried first, and this one's next attempt gets twice the time.
-        """
+        """Record a download's timeout: other branches go first, then it gets twice the time."""
         # This many doublings already exceed the maximum.
         self.branch_timeouts[key] = min(self.branch_timeouts.pop(key, 0) + 1, 16)
         if len(self.branch_timeouts) > BISECTIONS_MAX:
@@ -186,11 +174,7 @@ class Session:
         self.settle_ms = None
 
     def frontier_changed(self, now_ms: int) -> None:
-        """
-        Schedule a comparison of logs with this peer because the local logs have changed.
-
-        It runs soon after the changes stop, or after the regular interval if they continue.
-        """
+        """Schedule a comparison soon after the changes stop, at latest after the interval."""
         if self.settle_ms is None:
             # After a long quiet period, the next comparison may be far in the future.
             scheduled_ms = self.compare_ms
@@ -212,7 +196,7 @@ class Session:
         self.compare_ms = self.exchange_ms
 
     def suspend_requests(self, now_ms: int) -> None:
-        """Back off from syncing with this peer, and request no log entries until the pause ends."""
+        """Back off from syncing with this peer, and request no entries until the pause ends."""
         self.failed(now_ms)
         self.backoff_until_ms = self.exchange_ms
 

@@ -25,7 +25,7 @@ _FORMAT: Final = 1
 
 @frozen
 class PeerView:
-    """The connection status of a known peer, or of an address with no known peer (empty `node`)."""
+    """The `status` of a peer, or of an address if `node` is empty."""
 
     node: NodeKey
     name: str
@@ -45,7 +45,7 @@ class PeerView:
 
 @define
 class Target:
-    """A peer or bare address that this node may dial, with its connection and retry state."""
+    """One peer or address, and its redial state."""
 
     node: NodeKey
     #: Discovery order, which breaks ties among targets that are due together.
@@ -102,7 +102,7 @@ class Target:
             self.drop(min(rank, key=rank.__getitem__))
 
     def drop(self, address: Address) -> None:
-        """Remove an address from those at which this peer is dialled, if it is among them."""
+        """Forget an address, if it is known."""
         self.addresses.pop(address, None)
         self.configured.discard(address)
 
@@ -131,9 +131,9 @@ class Target:
 
     def disconnected(self, opened_ms: int, now_ms: int, random: Random) -> None:
         """
-        Record that a working connection to this peer closed, and schedule a prompt redial.
+        Record the end of a healthy link, and schedule a prompt redial.
 
-        If the connection was short-lived, the peer is assumed to be at its connection limit.
+        If the link was short-lived, the peer is assumed to be at its limit of links.
         """
         self.failures, self.refused = 0, False
         if now_ms < opened_ms + FULL_MS:
@@ -168,7 +168,7 @@ class Target:
         self.next_ms = min(self.next_ms, soonest)
 
     def encode(self) -> bytes:
-        """Encode this peer's name, last-seen time and addresses for storage on disk."""
+        """Encode the peer for storage."""
         addresses = tuple((host, port, at) for (host, port), at in sorted(self.addresses.items()))
         return encode((_FORMAT, self.name, self.last_seen_ms, addresses))
 

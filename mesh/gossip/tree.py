@@ -1,9 +1,9 @@
 """
-Broadcast state of one peer connection: what the peer has, and what is pushed or announced.
+Broadcast state of one link: what the peer has, and what is pushed or announced.
 
-A connection (link) is eager or lazy per author, so the eager links for one author form a tree
-rooted at that author. Receivers shape the tree: they prune links that deliver duplicates, and graft
-links that announce missing entries.
+A link is eager or lazy per author, so the eager links for one author form a tree rooted at that
+author. Receivers shape the tree: they prune links that deliver duplicates, and graft links that
+announce missing entries.
 """
 
 from __future__ import annotations
@@ -40,11 +40,10 @@ def put(table: dict[K, V], key: K, value: V, size_max: int) -> None:
 @frozen
 class LinkPush:
     """
-    The broadcast counters of one peer connection, for the status report.
+    One link's counters for `status`.
 
-    `pushed` and `dropped` count log entries sent in full or skipped. The others count the items of
-    Plumtree's control messages: notices of new entries, requests to push (graft) and requests to
-    stop pushing (prune).
+    `pushed` and `dropped` count entries; the others count the items of announcements, grafts and
+    prunes.
     """
 
     link: int
@@ -61,11 +60,7 @@ class LinkPush:
 
 @define
 class Announcements:
-    """
-    The queue of notices that tell one peer which new log entries this node has.
-
-    It also assigns the short numbers that replace the authors' public keys in those messages.
-    """
+    """One link's queued announcements, and the short numbers that stand for their authors."""
 
     #: Lane → (seq, hops), the oldest first; at most ANNOUNCED_MAX.
     waiting: dict[Lane, tuple[int, int]] = field(factory=dict)
@@ -76,22 +71,13 @@ class Announcements:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
-        """
-        Discard the numbers that abbreviate authors' keys in announcements to this peer.
-
-        They are assigned again, because a message that assigned one may have been dropped.
-        """
+        """Number the authors anew: a message that assigned a number may have been dropped."""
         self._numbers.clear()
 
     def message_fields(
         self, lanes: list[tuple[Lane, tuple[int, int]]]
     ) -> tuple[int, tuple[NodeKey, ...], tuple[HaveItem, ...]]:
-        """
-        Return the fields of a message that announces log positions to a peer.
-
-        Authors' keys are replaced with short numbers. The fields are the first newly assigned
-        number, the newly numbered keys, and the positions.
-        """
+        """Return an announcement's fields: first new number, newly numbered keys, and items."""
         if len(self._numbers) + len(lanes) > HAVE_AUTHORS_MAX:
             # Reset only between messages: the peer reads a message's numbers before its lanes.
             self._numbers.clear()
@@ -106,7 +92,7 @@ class Announcements:
 
 @define
 class Link:
-    """The Plumtree state of one peer connection: what the peer has, and what is pushed to it."""
+    """The broadcast state of one link."""
 
     peer: NodeKey = NodeKey(b"")
     ready: bool = False
@@ -133,25 +119,25 @@ class Link:
     pruned: int = 0
 
     def learn(self, author: NodeKey, lane: int, seq: int) -> None:
-        """Record that the peer has an author's log up to at least sequence number *seq*."""
+        """Record that the peer has a lane up to at least seq *seq*."""
         key = (author, lane)
         put(self.known, key, max(seq, self.known.get(key, 0)), KNOWN_LANES_MAX)
 
     def lacks(self, author: NodeKey, lane: int, seq: int) -> bool:
-        """Whether the peer may lack entry *seq* of an author's log; it never lacks its own."""
+        """Whether the peer may lack entry *seq* of a lane; it never lacks its own."""
         return author != self.peer and self.known.get((author, lane), 0) < seq
 
     def set_eager(self, author: NodeKey, *, to: bool) -> None:
         put(self.eager, author, to, TREES_MAX)
 
     def prune(self, author: NodeKey) -> None:
-        """Record that an author's log entries are only announced on this connection, not sent."""
+        """Only announce an author's entries on this link."""
         put(self.refused, author, None, TREES_MAX)
         self.set_eager(author, to=False)
         self.pruned += 1
 
     def graft(self, author: NodeKey) -> None:
-        """Record that an author's new log entries are sent in full on this peer connection."""
+        """Push an author's entries on this link."""
         self.refused.pop(author, None)
         self.set_eager(author, to=True)
         self.grafted += 1
@@ -162,10 +148,10 @@ class Link:
 
 def haves(links: Mapping[int, Link], rotation: int) -> Iterator[tuple[int, Have]]:
     """
-    Empty the queued announcements of new log entries, yielding (connection id, message) pairs.
+    Drain the queued announcements, yielding (link, message).
 
-    Each log is announced to only a few peers. *rotation* selects the connection to start with, so
-    that the same few are not always chosen.
+    Each lane is announced to only a few peers. *rotation* selects the link to start with, so that
+    the same few are not always chosen.
     """
     order = sorted(
         link for link, state in links.items() if state.announcements.waiting and not state.blocked

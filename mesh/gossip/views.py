@@ -59,7 +59,7 @@ NOT_NEEDED: Final = "not needed: there are enough connections"
 
 @frozen
 class LinkInfo:
-    """The facts about a peer connection that decide whether to close it when there are too many."""
+    """A link considered for eviction."""
 
     key: NodeKey
     region: str
@@ -102,11 +102,7 @@ class Views:
     # -- whom to dial ---------------------------------------------------------------------------
 
     def choose(self, due: Sequence[Target], now: Now) -> list[Target]:
-        """
-        Return the peers to dial now, out of those due for a dial, and postpone the others.
-
-        In a large mesh only a few connections are needed, so most peers are postponed.
-        """
+        """Return the due targets that are needed, and postpone the others."""
         regions = self._regions(now)
         if len(regions) <= ALL_PAIRS_MAX and not self._may_be_large(now):
             return self._postpone_others(due, due, regions, now)
@@ -148,22 +144,14 @@ class Views:
         return self._postpone_others(due, wanted, regions, now)
 
     def _may_be_large(self, now: Now) -> bool:
-        """
-        Whether the mesh may be too large to connect to every peer, although few are known alive.
-
-        This is the case while connections are too new to have delivered every node's heartbeat.
-        """
+        """Whether the mesh may be large, with some heartbeats not received yet."""
         has_few = len(self._linked()) < DENSE_MIN
         if has_few and len(self.membership.targets) <= ALL_PAIRS_MAX:
             return False
         return all(info.since_ms + self.beat_ms > now.mono_ms for info in self.links.values())
 
     def _probes(self, absent: Sequence[Target], now: Now) -> list[Target]:
-        """
-        Choose which seemingly offline peers to dial, to find out whether they are back.
-
-        Several are chosen while this node has few connections, otherwise one per interval.
-        """
+        """Choose absent nodes to probe: several while links are few, otherwise one per interval."""
         count = VIEW_MIN - len(self._linked())
         if count <= 0 and now.mono_ms >= self._probed_ms + REDIAL_MS_MAX:
             self._probed_ms, count = now.mono_ms, 1
@@ -194,7 +182,7 @@ class Views:
         return [t.node for t in targets if t.link is not None or t.dialing is not None]
 
     def _regions(self, now: Now) -> dict[NodeKey, str]:
-        """Return the location label (region) of every live node by key, including this node's."""
+        """Return the region of every live node, including this one."""
         linked = {info.key: info.region for info in self.links.values()}
         if now.mono_ms >= self._live_regions_ms + REGIONS_CACHE_MS:
             self._live_regions_ms, known = now.mono_ms, self.membership.targets
@@ -219,10 +207,9 @@ class Views:
         has_link: bool,
     ) -> list[Target]:
         """
-        Return which peers in another location (region) this node should dial, if any.
+        Return the peers in another region that this node should dial as a gateway, if any.
 
-        Only a few designated pairs of nodes, the gateways, connect two regions. If this node's
-        designated peer is unavailable and no connection to that region exists, another is chosen.
+        If its designated peer is unavailable and it has no link to that region, another is chosen.
         """
         partners = gateways(self.own, self.region, region, regions)
         free = [target for target in targets if not target.is_full(now.mono_ms)]
@@ -238,10 +225,10 @@ class Views:
 
     def _is_needed(self, info: LinkInfo, regions: Mapping[NodeKey, str]) -> bool:
         """
-        Whether a peer connection is worth keeping in a large mesh, given the peer's location.
+        Whether a link is worth keeping in a large mesh.
 
-        It is if the peer is in this node's region, if the connection is designated to join the two
-        regions, or if this node should have such a connection and has no other to that region.
+        It is if it is within this region, if it is designated to join two regions, or if this node
+        should have such a link and has no other to that region.
         """
         if info.region == self.region:
             return True
@@ -275,11 +262,7 @@ class Views:
         return effects + self._disconnect(excess)
 
     def _dispensable(self, now: Now) -> dict[int, LinkInfo]:
-        """
-        Return the peer connections that may be closed when this node has too many.
-
-        This excludes peers that would redial at once, and those that a local component needs.
-        """
+        """Return the connections that may be closed because neither side has asked to keep them."""
         return {
             link: info
             for link, info in self.links.items()
@@ -303,11 +286,11 @@ class Views:
 
     @property
     def deadline(self) -> int | None:
-        """When to next look for surplus peer connections, in monotonic ms; None in a small mesh."""
+        """When to next look for surplus links, in monotonic ms; None in a small mesh."""
         return self.review_ms if self.is_large else None
 
     def tick(self, now: Now) -> list[Effect]:
-        """In a large mesh, close surplus peer connections and send addresses to a random peer."""
+        """In a large mesh, close surplus links and send addresses to a random peer."""
         if now.mono_ms < self.review_ms:
             return []
         self.review_ms = now.mono_ms + REVIEW_MS
@@ -354,7 +337,7 @@ def gateways(
     node: NodeKey, own_region: str, other_region: str, regions: Mapping[NodeKey, str]
 ) -> set[NodeKey]:
     """
-    Return the peers in another location (region) to which *node* should connect.
+    Return the peers in *other_region* to which *node* should link.
 
     Only a few pairs of nodes, the gateways, connect *own_region* with *other_region*, so the result
     is usually empty. All nodes that know the same members compute the same pairs. Cost: O(nodes).
@@ -380,10 +363,9 @@ def gateways(
 
 def _adjacent_regions(own_region: str, regions: Mapping[NodeKey, str]) -> set[str]:
     """
-    Return the other locations (regions) to which nodes in *own_region* should connect directly.
+    Return the regions to link to: all if there are few, else those a power of two apart.
 
-    With few regions, that is all of them. Otherwise it is those whose distance from *own_region* in
-    the sorted, circular list of names is a power of two.
+    Distance is measured in the sorted, circular list of names.
     """
     names = sorted({*regions.values(), own_region})
     if len(names) <= REGIONS_ALL_MAX:
@@ -402,17 +384,17 @@ def surplus(
     links: Mapping[int, LinkInfo], needed: Collection[int], *, own_region: str, now_ms: int
 ) -> list[int]:
     """
-    Choose the peer connections to close so that at most `LINKS_KEPT_MAX` remain.
+    Choose the links to close so that at most `LINKS_KEPT_MAX` remain.
 
-    The least valuable connection is closed first, and the newest among equals. Evicting an
-    established peer would make it dial others in turn, whereas the newcomer has already received
-    other addresses. A newcomer is kept regardless if it may have no alternative: it is unknown to
-    the mesh, such as a member that has just joined, or it dials again after being evicted.
+    The least valuable link is closed first, and the newest among equals. Evicting an established
+    peer would make it dial others in turn, whereas the newcomer has already received other
+    addresses. A newcomer is kept regardless if it may have no alternative: it is unknown to the
+    mesh, such as a member that has just joined, or it dials again after being evicted.
 
     Args:
-        links: The connections that may be closed, by id. A higher id is newer.
+        links: The links that may be closed, by id. A higher id is newer.
         needed: The ids of those worth keeping, such as the designated ones to other regions.
-        own_region: This node's location label (region).
+        own_region: This node's region.
         now_ms: The monotonic time.
     """
     remaining = dict(links)
