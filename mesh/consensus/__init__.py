@@ -7,8 +7,9 @@ compare-and-set fields (`registers`).
 
 Each voter signs the outcome of a decision (`group`). A majority of signatures forms a quorum
 certificate, called a permit, which the requester writes to the ordinary log, so any replica can
-verify it without asking the voters. `voting` connects groups and requests to the engine. A "lot" is
-the key by which the voters identify a task or field.
+verify it without asking the voters. `voting` connects groups and requests to the engine. A *lot* is
+the key by which the voters identify a task or field. A decision's *index* is its position in the
+group's Raft log, which is separate from the mesh's log.
 """
 
 from mesh.consensus.effects import (

@@ -26,7 +26,7 @@ _PLAIN: Final = frozenset({int, bool, bytes, NodeKey, WorknodeId})
 
 
 def write(value: Any) -> Value:
-    """Convert a consensus message or one of its fields to nested tuples, ready for MessagePack."""
+    """Convert a message or field to a codec value."""
     kind: Any = type(value)
     encoded: Value = _writer(kind)(value)
     return encoded

@@ -28,7 +28,7 @@ class Ballot:
 
 
 class Election:
-    """One node's Raft election state: its current term, its vote, and the leader it knows."""
+    """One node's term, vote and known leader."""
 
     __slots__ = (
         "_leader_contact_ms",
@@ -88,7 +88,7 @@ class Election:
         return [SendMessage(node, request) for node in log.voters if node != self._own]
 
     def on_request_vote(self, sender: NodeKey, request: RequestVote, now_ms: int) -> Vote:
-        """Decide whether to vote for a Raft candidate, and return the response."""
+        """Respond to a candidate."""
         if self._has_live_leader(now_ms) and not request.is_transfer:
             return Vote(self.term, False, request.is_pre_vote)
         if request.term > self.term and not request.is_pre_vote:
@@ -109,7 +109,7 @@ class Election:
         return self.leader is not None and now_ms - self._leader_contact_ms < ELECTION_MS_MIN
 
     def on_vote(self, sender: NodeKey, vote: Vote) -> None:
-        """Count a response to this node's Raft vote request; step down if it has a later term."""
+        """Count a response to this node's vote request; step down if it has a later term."""
         if not vote.is_granted:
             if vote.term > self.term:
                 self.step_down(vote.term)
@@ -122,7 +122,7 @@ class Election:
 
     @property
     def is_won(self) -> bool:
-        """Whether a majority has voted for this node in the current Raft election or PreVote."""
+        """Whether a majority has voted for this node."""
         voters = self._log.voters
         votes = self.ballot.votes if self.ballot is not None else ()
         return 2 * sum(node in votes for node in voters) > len(voters)

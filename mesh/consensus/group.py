@@ -65,14 +65,14 @@ _FAST_PATH_VOTERS: Final = 3
 @frozen
 class MeshLog:
     """
-    The lookups by which a Raft group checks requests against the node's copy of the shared data.
+    The lookups by which a group checks requests against the mesh's log.
 
     Attributes:
         is_over: Whether an agent's claim on a task is known to have ended.
         may_claim: Whether the node may claim the task, and this group is one that assigns it.
-        may_hand_over: Whether the nodes proposed to assign a task are those configured for it.
+        may_hand_over: Whether a task's proposed voters are those configured for it.
         may_change: Whether the node may write the field, and its writes go through this group.
-        decided: The Raft log index of the field's last write; a maximal value if its writes now go
+        decided: The index of the field's last decision; a maximal value if its writes now go
             through another group.
     """
 
@@ -93,7 +93,7 @@ class Outgoing:
 
 @define
 class _Request:
-    """A request in progress in the Raft group: its result, and the members' signatures on that."""
+    """A request in progress: its outcome, and the voters' signatures on that."""
 
     requester: NodeKey
     number: int
@@ -108,10 +108,10 @@ class _Request:
 @define
 class Group:
     """
-    This node's part in one Raft group, which decides who gets a task and what value a field has.
+    This voter's part in one group.
 
-    It runs Raft, applies committed commands, and collects the members' signatures on each result,
-    as proof for other nodes. `log` provides lookups in the node's copy of the shared data.
+    It runs Raft, applies committed commands, and collects the voters' signatures on each outcome.
+    `log` provides lookups in the mesh's log.
     """
 
     signer: Signer
@@ -155,7 +155,7 @@ class Group:
     def on_request(
         self, requester: NodeKey, query: Request, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Handle a request to claim a task, write a field, or let other nodes assign a task."""
+        """Handle a node's request for a decision."""
         match query:
             case ClaimRequest():
                 return self._request_claim(requester, query, now_ms)
@@ -167,7 +167,7 @@ class Group:
     def _request_claim(
         self, requester: NodeKey, query: ClaimRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Propose an agent's claim on a task, or its withdrawal, to the Raft group."""
+        """Propose a claim on a task, or its withdrawal."""
         if query.wants and not self.log.may_claim(requester, query):
             # The claim would be invalid, and must not block others.
             return []
@@ -189,7 +189,7 @@ class Group:
     def _request_handover(
         self, requester: NodeKey, query: HandoverRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Propose to the Raft group that another set of nodes decide which agent gets a task."""
+        """Propose to hand a task over to other voters."""
         if not self.log.may_hand_over(query):
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
@@ -223,7 +223,7 @@ class Group:
     def _request_change(
         self, requester: NodeKey, query: ChangeRequest, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Propose a compare-and-set of a tree item's field to the Raft group."""
+        """Propose a compare-and-set of a field."""
         if not self.log.may_change(requester, query):
             return []
         if (response := self._early_response(requester, query, now_ms)) is not None:
@@ -241,11 +241,7 @@ class Group:
         return self._propose(command_of_change(change), request, now_ms)
 
     def _published(self) -> Iterator[Ended]:
-        """
-        Yield old field values to evict from the Raft state when it is nearly full.
-
-        Only values that have already been copied to the node's ordinary database are chosen.
-        """
+        """Yield old fields that are in the mesh's log, to evict them from a nearly full state."""
         known = self.state.registers.known
         if len(known) < EVICTION_THRESHOLD:
             return
@@ -317,11 +313,11 @@ class Group:
     def on_raft_message(
         self, sender: NodeKey, message: RaftMessage, now_ms: int
     ) -> list[Effect | Outgoing]:
-        """Pass a peer's Raft message to this group; return the resulting writes and messages."""
+        """Handle a Raft message from another voter."""
         return self._apply(self.raft.handle(sender, message, now_ms))
 
     def tick(self, now_ms: int) -> list[Effect | Outgoing]:
-        """Send the group's Raft heartbeats or start an election, if either is due."""
+        """Run Raft's timers."""
         return self._apply(self.raft.tick(now_ms))
 
     def _apply(self, steps: list[Step]) -> list[Effect | Outgoing]:
@@ -375,10 +371,9 @@ class Group:
 
     def _sign_speculatively(self, entries: tuple[Entry, ...]) -> list[Outgoing]:
         """
-        Sign the result, such as who gets a task, that each new Raft entry will have if committed.
+        Sign the outcomes that *entries* will have if committed.
 
-        The requester needs a majority's signatures to prove that result to nodes outside the group.
-        Signing early lets the leader have them by the time the entry commits.
+        Signing early lets the leader have a majority's signatures by the time an entry commits.
         """
         first, leader, own = entries[0].index, self.raft.leader, self.signer.public
         if not self.speculated_index or first != self.speculated_index + 1:

@@ -26,11 +26,10 @@ HANDOVERS_MAX: Final = 256
 @frozen
 class ExclusiveClaim:
     """
-    The Raft group's record of which agent has the sole right to work on the task *node*.
+    The exclusive task *node*, held by *session* on *holder* since decision *index*.
 
-    The agent is *session* on the node *holder*, and won at Raft log position *index*. *lot* is the
-    task's lookup key, which differs for each group that arbitrates it. *number* is the serial
-    number of the agent's latest request for the task, used to ignore delayed duplicates.
+    *lot* differs for each group that decides the task. *number* is that of the agent's latest
+    request for it, so that delayed duplicates are ignored.
     """
 
     lot: bytes
@@ -66,12 +65,7 @@ class Claim:
 
 @frozen
 class Ended:
-    """
-    A task claim or field value that the Raft group no longer needs to remember.
-
-    *lot* is the lookup key of the task or field, and *index* is the position of the Raft log entry
-    that granted the claim or set the value.
-    """
+    """The task or field *lot*, whose decision *index* the voters can now forget."""
 
     lot: bytes
     index: int
@@ -80,10 +74,10 @@ class Ended:
 @frozen
 class HandoverCommand:
     """
-    A Raft command that makes the nodes *keys* decide from now on which agent gets a task.
+    A Raft command that hands the task *lot* over to the voters *keys*.
 
-    *lot* is the task's lookup key. The command is refused while an agent has claimed the task,
-    unless *over* is that claim's Raft log index, which asserts that the claim has ended.
+    It is refused while the task is claimed, unless *over* is that claim's index, which asserts that
+    the claim has ended.
     """
 
     lot: bytes
@@ -93,11 +87,7 @@ class HandoverCommand:
 
 @frozen
 class Handover:
-    """
-    A record that the nodes *keys* now decide which agent gets a task, instead of this Raft group.
-
-    *lot* is the task's lookup key, and *index* is the Raft log position of the change.
-    """
+    """Records that the voters *keys* decide the task *lot* since decision *index*."""
 
     lot: bytes
     index: int
@@ -106,11 +96,7 @@ class Handover:
 
 @define
 class Holdings:
-    """
-    A Raft group's record of which agent has the sole right to work on each task.
-
-    It also lists the tasks for which the group has passed that decision to another set of nodes.
-    """
+    """The task holders and handovers of one group."""
 
     held: dict[bytes, ExclusiveClaim] = field(factory=dict)
     handovers: dict[bytes, Handover] = field(factory=dict)
@@ -120,11 +106,9 @@ class Holdings:
 
     def hand_over(self, index: int, command: HandoverCommand) -> Handover | ExclusiveClaim | None:
         """
-        Make another set of nodes responsible for deciding which agent gets a task.
+        Hand a task to new voters. Return the handover, a blocking claim, or None if full.
 
-        This is refused while an agent still has the task, or the new nodes could give it to a
-        second one. Returns the record of the transfer, or that agent's claim if refused, or None if
-        the limit on transfers is reached.
+        A claim blocks it because the new voters could give the task to a second agent.
         """
         lot = command.lot
         if lot in self.handovers:
@@ -140,10 +124,10 @@ class Holdings:
 
     def apply(self, index: int, claim: Claim) -> ExclusiveClaim | None:
         """
-        Apply an agent's request for a task, or its withdrawal, at Raft log position *index*.
+        Apply decision *index*: an agent's request for a task, or its withdrawal.
 
-        Returns the record of the agent that now has the task. Returns None for a withdrawal that is
-        not outdated, for an outdated request by that same agent, or if too many tasks are claimed.
+        Returns the task's current claim. Returns None for a withdrawal that is not outdated, for an
+        outdated request by that same agent, or if too many tasks are claimed.
         """
         for ended in claim.ended:
             if ended.lot in self.held and self.held[ended.lot].index == ended.index:
@@ -187,7 +171,7 @@ class Holdings:
 
 
 def command_of(claim: Claim | HandoverCommand) -> bytes:
-    """Serialize a Raft command that claims a task or lets other nodes decide who may claim it."""
+    """Encode a command for the group's log."""
     return encode(write(claim))
 
 

@@ -41,7 +41,7 @@ class Follower:
 
 
 class LeaderState:
-    """A Raft leader's log replication state for one term: the progress of each follower."""
+    """The leader's state for one term."""
 
     __slots__ = ("_log", "_own", "_term", "first", "followers", "number")
 
@@ -58,14 +58,14 @@ class LeaderState:
     # Sending
 
     def heartbeat(self) -> list[SendMessage]:
-        """Return a Raft heartbeat for every follower, with any log entries that it lacks."""
+        """Return a heartbeat for every follower, with any entries that it lacks."""
         self.number += 1
         return [
             SendMessage(node, self._next(follower)) for node, follower in self.followers.items()
         ]
 
     def replicate(self) -> list[SendMessage]:
-        """Return messages with new Raft log entries for followers that have few in flight."""
+        """Return messages with new entries for followers that have few in flight."""
         messages = []
         for node, follower in self.followers.items():
             while self._can_send(follower):
@@ -139,7 +139,7 @@ class LeaderState:
 
     def commit_index(self) -> int:
         """
-        Return Raft's commit index: the last log entry that a majority has stored.
+        Return the last index that a majority has.
 
         An entry from an earlier term commits only with a later one from this term (figure 8 of the
         Raft paper).

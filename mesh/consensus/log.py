@@ -40,7 +40,7 @@ class Entry:
 
 @frozen
 class Snapshot:
-    """A Raft snapshot: the state after log entry `index`, which replaces all entries up to it."""
+    """The state after entry `index`, which replaces all entries up to it."""
 
     index: int
     term: int
@@ -63,11 +63,7 @@ def _size(entries: Iterable[Entry]) -> int:
 
 
 class Log:
-    """
-    The in-memory Raft log: a snapshot, the entries after it, and the commit index.
-
-    A few entries before the snapshot are retained for followers that are slightly behind.
-    """
+    """A snapshot, the entries after it and a few before, and the commit index."""
 
     __slots__ = (
         "_entries",
@@ -81,7 +77,7 @@ class Log:
 
     def __init__(self, snapshot: Snapshot, entries: Iterable[Entry] = ()) -> None:
         """
-        Rebuild the Raft log from a stored snapshot and the entries after it.
+        Restore a stored log.
 
         Raises:
             StorageError: The entries have a gap.
@@ -121,7 +117,7 @@ class Log:
         return self.snapshot.voters
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of Raft log entry *index*, or None if it is missing or compacted."""
+        """Return the term of entry *index*, or None if it is missing or compacted."""
         if index == self._start:
             return self._start_term
         offset = index - self._start - 1

@@ -19,7 +19,7 @@ BATCH_MAX: Final = 16
 @frozen
 class ClaimRequest:
     """
-    A request to the Raft group to let the agent *session* claim the task *node*.
+    A request to the voters that *session* may claim the exclusive task *node*.
 
     If `wants` is false, it withdraws the earlier request with this *number*.
     """
@@ -36,10 +36,10 @@ class ClaimRequest:
 @frozen
 class ChangeRequest:
     """
-    A request to the Raft group to set the field *name* of the tree item *node* to *value*.
+    A request to set the field *name* of *node* to the encoded *value*.
 
-    It is a compare-and-set, which succeeds only if the field was last written at Raft log position
-    *after* (0 for never). *value* is encoded. *is_retry* marks a repeat of an unanswered request.
+    It succeeds only if decision *after*, or 0 for none, is the field's last. *is_retry* marks a
+    repeat of an unanswered request.
     """
 
     number: int
@@ -54,7 +54,7 @@ class ChangeRequest:
 
 @frozen
 class HandoverRequest:
-    """A request that a Raft group let the nodes *keys* decide which agent gets the task *node*."""
+    """A request to hand the task *node* over to the voters *keys*."""
 
     number: int
     lot: bytes
@@ -65,12 +65,12 @@ class HandoverRequest:
 @frozen
 class Response:
     """
-    A Raft group's response to a request to claim a task or write a field.
+    The voters' response to a request to claim a task or write a field.
 
-    For a task, *permit* is a majority-signed proof that the requester got it, or that other nodes
-    now decide who gets it; on refusal, *holder* is the node that has it. For a field, *permit* is
-    the signed current value, and *holder* is its writer if the request lost. If both are empty,
-    retry, at *leader* if known.
+    For a task, *permit* is a majority-signed proof that the requester got it, or that it was handed
+    over; on refusal, *holder* is the node that has it. For a field, *permit* is the signed current
+    value, and *holder* is its writer if the request lost. If both are empty, retry, at *leader* if
+    known.
     """
 
     number: int
@@ -81,11 +81,7 @@ class Response:
 
 @frozen
 class OutcomeSignature:
-    """
-    A Raft member's signature on the result of the command at log position *index* in *term*.
-
-    A majority of these proves the result, such as who got a task, to nodes outside the group.
-    """
+    """The sender's signature on the outcome of entry *index*, as persisted in *term*."""
 
     index: int
     term: int
@@ -99,7 +95,7 @@ class Suspend:
 
 @frozen
 class Forwarded:
-    """A message that a Raft group's member relays because *origin* and *to* are not connected."""
+    """A message that a voter relays because *origin* and *to* have no link."""
 
     origin: NodeKey
     to: NodeKey
@@ -118,14 +114,14 @@ KINDS: Final[tuple[type, ...]] = (
 
 @frozen
 class VoterBatch:
-    """A batch of consensus messages for, or from, the Raft group made up of the nodes *voters*."""
+    """A batch of consensus messages for, or from, the group of *voters*."""
 
     voters: tuple[NodeKey, ...]
     messages: tuple[VoterMessage, ...]
 
 
 def write_voter_batch(batch: VoterBatch) -> tuple[Value, ...]:
-    """Convert a batch of consensus messages to the tuple of fields that is sent to a peer."""
+    """Return the message's wire fields."""
     return batch.voters, *(write_tagged(message, KINDS) for message in batch.messages)
 
 

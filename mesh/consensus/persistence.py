@@ -25,11 +25,7 @@ Meta = Callable[[str], bytes | None]
 
 @define
 class GroupStorage:
-    """
-    Stores one Raft group's term, vote, log and snapshot in the node's metadata table.
-
-    Log entries reuse a fixed ring of keys, so nothing has to be deleted.
-    """
+    """One group's storage. Entries are kept in a ring, so nothing has to be deleted."""
 
     name: str
     term: int = 0
@@ -40,7 +36,7 @@ class GroupStorage:
     written: dict[str, bytes] = field(factory=dict, repr=False)
 
     def records(self, effect: PersistVote | PersistLog | PersistSnapshot) -> tuple[PutMeta, ...]:
-        """Return the database writes that store a Raft vote, log entries or snapshot."""
+        """Return the records that persist *effect*."""
         records = []
         match effect:
             case PersistVote(term=term, vote=vote):

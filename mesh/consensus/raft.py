@@ -126,7 +126,7 @@ class Raft:
         return self._log.commit
 
     def between(self, after: int, upto: int) -> tuple[Entry, ...]:
-        """Return the Raft log entries after index *after* up to *upto*, committed or not."""
+        """Return the entries after index *after* up to *upto*, committed or not."""
         return self._log.between(after, upto)
 
     @property
@@ -135,7 +135,7 @@ class Raft:
 
     @property
     def deadline(self) -> int:
-        """The monotonic time in ms at which the next Raft heartbeat or election is due."""
+        """When `tick` is due, in monotonic ms."""
         return self._election.due_ms
 
     def missing(self, now_ms: int) -> tuple[NodeKey, ...]:

@@ -47,11 +47,7 @@ class ChangeId:
 
 @frozen
 class Register:
-    """
-    A field's value in the Raft state, written by the node *author* at Raft log position *index*.
-
-    *ask* is the write request, which contains the value.
-    """
+    """A field's value since decision *index*; *ask* is the request by *author* that contains it."""
 
     index: int
     author: NodeKey
@@ -67,12 +63,11 @@ class Register:
 @frozen
 class Change:
     """
-    A Raft command: a compare-and-set of a tree item's field, requested by the node *author*.
+    A Raft command: a compare-and-set of a field, requested by *author*.
 
-    Raft keeps only recent values; all are also copied to every node's database. For a field of
-    which Raft has no record, not even the index of its last write, `is_last` replaces the
-    comparison: the leader's database shows that the author saw the latest value. `ended` lists
-    values that are already copied, so Raft can drop them.
+    For a field of which the group has no record, not even the index of its last write, `is_last`
+    replaces the comparison: the leader's replica shows that the author saw the latest value.
+    `ended` lists fields whose decisions are in the mesh's log and can be forgotten.
     """
 
     author: NodeKey
@@ -90,11 +85,7 @@ class Change:
 
 @frozen
 class Outcome:
-    """
-    The result of a compare-and-set: the field's value, and whether the change was applied.
-
-    It also counts as applied if an earlier try of the same request succeeded.
-    """
+    """The value after a change, and whether the change was made, now or on an earlier try."""
 
     current: Register
     is_applied: bool
@@ -103,22 +94,16 @@ class Outcome:
 @define
 class Registers:
     """
-    The field values that one Raft group has agreed on, most recently changed last.
+    All registers of one group, most recently changed last.
 
-    For `evicted` fields only the Raft log index of the last write is kept; the value is in the
-    node's eventually consistent database.
+    For `evicted` ones only the decision number is kept; the value is in the mesh's log.
     """
 
     known: dict[bytes, Register] = field(factory=dict)
     evicted: dict[bytes, int] = field(factory=dict)
 
     def apply(self, index: int, change: Change) -> Outcome | None:
-        """
-        Apply the compare-and-set at Raft log position *index*, and return its result.
-
-        Returns None if the table of fields is full, or if the result is unknown because the field's
-        value or the record of an earlier try has been evicted.
-        """
+        """Apply decision *index*. Return None if there is no room or the outcome is unknown."""
         for item in change.ended:
             if item.lot in self.known and self.known[item.lot].index == item.index:
                 del self.known[item.lot]
@@ -150,7 +135,7 @@ class Registers:
         return Outcome(register, is_applied=True)
 
     def copy(self) -> Registers:
-        """Return an independent copy of this table of field values agreed through Raft."""
+        """Return an independent copy."""
         return Registers(dict(self.known), dict(self.evicted))
 
     @staticmethod

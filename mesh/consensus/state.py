@@ -53,11 +53,10 @@ Signatures: TypeAlias = tuple[tuple[NodeKey, bytes], ...]
 @frozen
 class Certifiable:
     """
-    The result of a Raft command, for the group's members to sign as proof for other nodes.
+    The outcome of a decision, for the voters to sign.
 
-    *signed* is the bytes to sign. *permit* combines a majority's signatures into a certificate that
-    shows who got a task, who now assigns it, or what value a field has. If a compare-and-set of a
-    field lost to another write, *holder* is the node that made that write.
+    *signed* is the bytes to sign, and *permit* combines a majority's signatures into a certificate.
+    If a compare-and-set lost to another write, *holder* is the node that made it.
     """
 
     signed: bytes
@@ -99,7 +98,7 @@ def requester_of(command: bytes) -> tuple[NodeKey, int]:
 
 @define
 class State:
-    """A Raft group's replicated state: which agent has each task, and the agreed field values."""
+    """A group's replicated state: the holders of tasks, and the decided field values."""
 
     holdings: Holdings = field(factory=Holdings)
     registers: Registers = field(factory=Registers)
@@ -146,7 +145,7 @@ class State:
         )
 
     def copy(self) -> State:
-        """Return a copy of the Raft state machine that can be changed independently."""
+        """Return an independent copy."""
         return State(self.holdings.copy(), self.registers.copy())
 
     def encode(self) -> bytes:
@@ -187,7 +186,7 @@ class State:
 
 
 def _handover_outcome(handover: Handover) -> Certifiable:
-    """Return the statement that a Raft group signs to let other nodes decide who gets a task."""
+    """Return the outcome that the voters sign for a handover."""
     index, keys = handover.index, handover.keys
     return Certifiable(
         succession_statement(handover.lot, index, keys),

@@ -88,10 +88,10 @@ def abstains(meta: Meta, key: NodeKey) -> bool:
 @define
 class Router:
     """
-    Routes requests to a Raft group, and its responses, between nodes that are not connected.
+    Routes requests to a group, and its responses, between nodes that have no link.
 
-    In a large mesh the Raft leader cannot stay connected to every requester. A node therefore
-    asks through any connected member of the group, which forwards the message exactly one hop.
+    In a large mesh the leader cannot stay linked to every requester. A node therefore asks through
+    any linked voter, which forwards the message exactly one hop.
     """
 
     own: NodeKey
@@ -104,8 +104,7 @@ class Router:
         """
         Return the next hop for a message to the node *to*, and the message to send there.
 
-        If *to* is not connected, a request or response is wrapped for relaying by a connected
-        member of the Raft group *voters*.
+        Without a link to *to*, a request or response is wrapped for relaying by a linked voter.
         """
         neighbours = self.links.values()
         if to in neighbours or not isinstance(message, Request | Response):
@@ -139,11 +138,10 @@ class Router:
 @define
 class _Request:
     """
-    This node's unanswered request to a Raft group, such as for a task, with its retry state.
+    A local agent's unanswered request to the voters, with its retry state.
 
-    `item` is the local caller's original request. It becomes None when a task claim times out: the
-    node then asks the group to cancel the claim, so that the task is not reserved for an agent that
-    has given up.
+    `item` becomes None when a claim times out. The node then withdraws the claim, so that the task
+    is not reserved for an agent that has given up.
     """
 
     voters: tuple[NodeKey, ...]
@@ -158,11 +156,7 @@ class _Request:
 
 @define
 class Voting:
-    """
-    Runs the Raft groups that this node belongs to, and sends its requests to any group.
-
-    The groups decide which agent gets a task, and the values of strongly consistent fields.
-    """
+    """The groups in which this node votes, and its requests to any group."""
 
     signer: Signer
     log: MeshLog
@@ -191,7 +185,7 @@ class Voting:
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Register a new peer connection, and send the consensus requests that waited for it."""
+        """Register a new link, and send the consensus requests that waited for it."""
         self.links[link] = peer.key
         for voters, group in self.groups.items():
             # Only one of the two starts an election, or they would split the vote.
@@ -325,11 +319,7 @@ class Voting:
     # -- requests of this node ------------------------------------------------------------------
 
     def decide(self, item: DecisionInput, now: Now) -> list[Effect]:
-        """
-        Ask a Raft group to grant a task, write a field, or let other nodes assign a task.
-
-        The caller later gets a `Reply` with the result, signed by a majority, or an error.
-        """
+        """Request a decision on *item*. The `Reply` has the signed outcome or an error."""
         if len(self.requests) >= REQUESTS_MAX:
             error = Unavailable(
                 f"{REQUESTS_MAX} task claims or writes already await a majority vote, the limit",
@@ -409,7 +399,7 @@ class Voting:
         return {self.signer.public, *self.links.values()}
 
     def _address_request(self, voter: NodeKey, request: _Request, now: Now) -> Outgoing:
-        """Address a pending task claim or write to the Raft member *voter*; schedule a retry."""
+        """Address the request to *voter*, and schedule a retry."""
         request.retry_ms = now.mono_ms + (WITHDRAWAL_RETRY_MS if request.item is None else RETRY_MS)
         if isinstance(request.message, ChangeRequest) and request.tries:
             request.message = evolve(request.message, is_retry=True)
@@ -419,11 +409,7 @@ class Voting:
         return Outgoing(voter, request.message)
 
     def _due_requests(self, now: Now) -> list[tuple[_Request, Outgoing]]:
-        """
-        Return the requests to Raft groups that are due to be sent or resent, with their recipients.
-
-        The first try goes to the last known leader, and retries go to each group member in turn.
-        """
+        """Return the due requests, addressed to the last known leader, then each voter in turn."""
         due, reachable = [], self._reachable()
         for request in self.requests.values():
             if now.mono_ms < request.retry_ms:
@@ -456,7 +442,7 @@ class Voting:
 
     @property
     def deadline(self) -> int | None:
-        """The monotonic time in ms of the next request retry, request timeout or Raft timer."""
+        """The next deadline, in monotonic ms."""
         deadlines = [min(pending.retry_ms, pending.due_ms) for pending in self.requests.values()]
         deadlines += [pending.raft.deadline for pending in self.groups.values()]
         return min(deadlines, default=None)
