@@ -1,8 +1,8 @@
 """
 Claim confirmation: an exchange with the connected peers that precedes the work on a claimed task.
 
-The claimant sends the length of its data log. A peer answers once it has that much, with the length
-of its own log, and the claimant waits until it has that much in turn. A competing claim that the
+The claimant sends the length of its data lane. A peer answers once it has that much, with the
+length of its own, and the claimant waits until it has that much in turn. A competing claim that the
 peer wrote earlier has then arrived, and the peer cannot write one later. So of two connected nodes
 only the winner starts, however busy they are.
 
@@ -33,35 +33,27 @@ CONFIRM_MS_MAX: Final = 2_000
 
 @frozen
 class Written:
-    """
-    A message that asks a peer to reply once it has replicated the sender's latest writes.
-
-    *seq* is the current length of the sender's log of writes to tasks and other items.
-    """
+    """Asks a peer to reply once it has the first *seq* entries of the sender's data lane."""
 
     seq: int
 
 
 @frozen
 class Seen:
-    """
-    A peer's reply that confirms how much of the requester's log of writes it has replicated.
-
-    *seq* is that number of entries, and *own_seq* the length of the peer's own log at the time.
-    """
+    """The sender has *seq* entries of the receiver's data lane, and had then written *own_seq*."""
 
     seq: int
     own_seq: int
 
 
 def read_written(fields: tuple[Value, ...]) -> Written:
-    """Decode a peer's request to confirm receipt of its log. Raises FormError if malformed."""
+    """Decode the message's fields. Raises FormError."""
     (seq,) = record(fields, 1, "written")
     return Written(unsigned(seq, "seq"))
 
 
 def read_seen(fields: tuple[Value, ...]) -> Seen:
-    """Decode a peer's confirmation that it has received our log. Raises FormError if malformed."""
+    """Decode the message's fields. Raises FormError."""
     seq, own_seq = record(fields, 2, "seen")
     return Seen(unsigned(seq, "seq"), unsigned(own_seq, "own seq"))
 
@@ -113,12 +105,7 @@ class Confirmations:
         self._links.pop(link, None)
 
     def confirm(self, item: Confirm, now: Now) -> list[Effect]:
-        """
-        Ask the peers to acknowledge this node's writes so far, such as a new claim on a task.
-
-        *item* identifies the local caller that waits for this. It gets an empty reply when all
-        peers have acknowledged, or after a timeout.
-        """
+        """Reply once the peers have seen this node's writes so far, or after a timeout."""
         seq, beats = self._seq(self.beats.signer.public), self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
         is_partial = not others <= {state.peer for state in self._links.values()}
@@ -152,12 +139,7 @@ class Confirmations:
         return min(deadlines, default=None)
 
     def tick(self, now: Now) -> list[Effect]:
-        """
-        Send the acknowledgements that peers asked for, and wake local callers whose wait is over.
-
-        A peer is acknowledged once its writes have been replicated here. A caller is woken when all
-        peers have acknowledged this node's writes, or after a timeout.
-        """
+        """Answer peers whose entries have arrived, and finish the requests that are due."""
         self._checked_ms = now.mono_ms
         effects = [effect for link in self._links for effect in self._advance(link)]
         pending, self._requests = self._requests, []

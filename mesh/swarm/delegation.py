@@ -53,11 +53,7 @@ class HelperGrant:
     exp_ms: int
 
     def request(self, number: int, label: str) -> IssueGrant:
-        """
-        Return the command that makes this node sign and record the temporary permission.
-
-        *label* is the name of the node that receives it.
-        """
+        """Return the request that issues this grant; *label* is the helper's name."""
         scopes = (self.swarm,)
         return IssueGrant(
             number, self.helper, MEMBER, scopes, self.perms, self.depth, self.exp_ms, label=label
@@ -73,16 +69,12 @@ class HelperRevocation:
     grant: bytes
 
     def request(self, number: int) -> Revoke:
-        """Return the command that revokes an idle node's temporary access to a task queue."""
+        """Return the request that revokes this helper's grant."""
         return Revoke(number, (self.grant,), None, _WITHDRAWN)
 
 
 def is_helper_grant(authority: Authority) -> bool:
-    """
-    Return whether a signed permission looks like one that lets an idle node help with tasks.
-
-    Those allow few operations, expire, and cannot be delegated.
-    """
+    """Whether a grant looks like a helper's: few permissions, temporary, not delegable."""
     return (
         not authority.perms & ~HELPER_PERMS
         and authority.max_depth <= authority.rank
@@ -99,11 +91,7 @@ class Permissions:
     wall_ms: int
 
     def of(self, member: NodeKey) -> Iterator[Authority]:
-        """
-        Yield the signed permissions (grants) that *member* can use now, unconditionally.
-
-        Grants that carry extra restrictions (caveats) are skipped, as those are not evaluated here.
-        """
+        """Yield the grants that *member* can use now, except those with caveats."""
         ledger = self.ledger
         if ledger.is_current_root(member) and (root := ledger.authority(b"", member)) is not None:
             yield root
@@ -119,7 +107,7 @@ class Permissions:
                 yield authority
 
     def on(self, member: NodeKey, node: WorknodeId, perms: int) -> list[Authority]:
-        """Return the member's signed permissions that allow all of *perms* on the item *node*."""
+        """Return the member's grants that allow all of *perms* on the item *node*."""
         origins = self.store.authorization_origins()
         return [
             authority
@@ -129,12 +117,7 @@ class Permissions:
         ]
 
     def own_grant(self, member: NodeKey) -> Authority | None:
-        """
-        Return the member's longest-lasting signed permission to claim tasks; None if none.
-
-        Temporary permissions, which an idle node receives to help with a task queue that it
-        otherwise cannot access, are ignored.
-        """
+        """Return the longest-lasting grant that lets the member claim tasks, not as a helper."""
         own = (
             authority
             for authority in self.of(member)
@@ -143,12 +126,7 @@ class Permissions:
         return max(own, key=lambda authority: authority.exp_ms, default=None)
 
     def opt_in(self, swarm: WorknodeId) -> RegisterCell | None:
-        """
-        Return the setting by which a task queue (swarm) lets idle nodes get temporary access.
-
-        Those nodes can then claim its tasks. Returns None if the setting is off, or if its author
-        may not delegate permissions on the queue.
-        """
+        """Return the swarm's opt-in to helpers, if it is on and its author may delegate there."""
         cell = self.store.cell(swarm, (NS_PLAIN, OPT_IN, REGISTER))
         if not isinstance(cell, RegisterCell) or cell.value is not True:
             return None
@@ -156,12 +134,7 @@ class Permissions:
         return cell if self.on(author, swarm, DELEGATE) else None
 
     def offer(self, delegator: NodeKey, helper: NodeKey, swarm: WorknodeId) -> HelperGrant | None:
-        """
-        Return the temporary permission to work on a task queue that one node could give another.
-
-        *delegator* would issue it, *helper* would receive it, and *swarm* is the queue. Returns
-        None if that is not allowed, or if the helper's current permission needs no renewal yet.
-        """
+        """Return the grant that *delegator* could issue now; None if not allowed or not yet due."""
         opt_in, own_grant = self.opt_in(swarm), self.own_grant(helper)
         if opt_in is None or own_grant is None or self._is_barred(helper, swarm, opt_in.hlc):
             return None
@@ -183,12 +156,7 @@ class Permissions:
         return HelperGrant(helper, swarm, perms, issuer.rank + 1, exp_ms)
 
     def _is_barred(self, helper: NodeKey, swarm: WorknodeId, opt_in_hlc: int) -> bool:
-        """
-        Whether a user has revoked node *helper*'s access to the task queue *swarm*.
-
-        Such a node is not given temporary access automatically again. Revocations from before
-        automatic access was last enabled on the queue (*opt_in_hlc*) are ignored.
-        """
+        """Whether a person has revoked the helper's grant for this swarm since it last opted in."""
         return any(
             cut.header.hlc > opt_in_hlc and cut.cut is not None and cut.cut.text != _WITHDRAWN
             for leaf, authority in self.ledger.grants_to(helper)
@@ -203,12 +171,7 @@ def _has_depth(authority: Authority) -> bool:
 
 @define
 class Delegation:
-    """
-    Decides which idle nodes get, or lose, temporary permission to help with a task queue.
-
-    Nodes and queues (swarms) have location labels, such as `eu`. A queue that opts in is opened to
-    idle nodes in other locations while it has ready tasks.
-    """
+    """Decides which idle nodes get, or lose, temporary access to a busy swarm's tasks."""
 
     backlog: Backlog
     #: Items that have the opt-in register, and those not yet checked for it.
@@ -220,12 +183,7 @@ class Delegation:
     def decide(
         self, ledger: Ledger, beats: Beats, now: Now
     ) -> list[HelperGrant | HelperRevocation]:
-        """
-        Return the temporary permissions that this node should issue or revoke now.
-
-        Each lets an idle peer claim tasks from a queue that it otherwise cannot access. Any
-        decision that the caller does not carry out is returned again by the next call.
-        """
+        """Return the grants to issue or revoke now. Any not carried out are returned again."""
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         alive, swarms = beats.alive(now), self._swarms()
         due: list[HelperGrant | HelperRevocation] = []
@@ -247,12 +205,7 @@ class Delegation:
         return due
 
     def expected(self, ledger: Ledger, beats: Beats, now: Now) -> list[WorknodeId]:
-        """
-        Return the task queues (swarms) that this idle node cannot access yet, but soon should.
-
-        They have ready tasks and accept outside help, and a live peer is able to issue this node a
-        temporary permission to claim those tasks.
-        """
+        """Return the swarms with ready tasks that a live peer should soon let this node help."""
         permissions, own = Permissions(self.backlog.store, ledger, now.wall_ms), beats.signer.public
         return [
             swarm
@@ -264,7 +217,7 @@ class Delegation:
 
     def _swarms(self) -> list[WorknodeId]:
         """
-        Return the task queues (swarms) whose setting to admit idle outside nodes was ever set.
+        Return the swarms whose setting to accept helpers was ever written.
 
         Cost: O(items changed since the last call).
         """
@@ -285,12 +238,7 @@ class Delegation:
         return is_asking or self._is_working(helper, swarm)
 
     def _has_work_for(self, region: str, swarm: WorknodeId, now: Now) -> bool:
-        """
-        Whether the task queue *swarm* has a ready task for an idle node located elsewhere.
-
-        *region* is that node's location label, such as `eu`. It must be set, and differ from the
-        queue's label.
-        """
+        """Whether *region* is set and differs from the swarm's, and the swarm has a ready task."""
         swarm_region = self.backlog.region(swarm)
         if region in {"", swarm_region}:
             return False

@@ -2,9 +2,9 @@
 Heartbeats: this node's view of which members are alive.
 
 Every node sends a heartbeat each `beat_ms`, and relays each new heartbeat of another node once to
-peers that may lack it (`mesh.swarm.relays`). New log entries also show that their author is alive,
-and a new connection receives the latest heartbeats. If nothing arrives from a node for long enough,
-it is unresponsive, and its claimed tasks are offered to others. Heartbeats are not part of the log,
+peers that may lack it (`mesh.swarm.relays`). New entries also show that their author is alive, and
+a new connection receives the latest heartbeats. If nothing arrives from a node for long enough, it
+is unresponsive, and its claimed tasks are offered to others. Heartbeats are not part of the log,
 and no replicated state depends on them.
 
 Time is counted in periods of `beat_ms`. A period is counted as missed only if this node ran
@@ -56,7 +56,7 @@ class Beat:
     signature: bytes = b""
 
     def signed_bytes(self, mesh_id: bytes) -> bytes:
-        """Return the bytes of this heartbeat that its author signs, bound to the mesh's id."""
+        """Return the bytes that the signature covers, which include the mesh id."""
         fields = (self.author, self.wall_ms, self.region, self.idle, self.beat_ms)
         return DOMAIN_BEAT + mesh_id + encode(fields)
 
@@ -76,11 +76,7 @@ class _Liveness:
 
 @define
 class Beats:
-    """
-    Sends this node's heartbeats and tracks which peers are alive from theirs.
-
-    *beat_ms* is the heartbeat interval; 0 disables heartbeats.
-    """
+    """Sends and receives one node's heartbeats. A `beat_ms` of 0 disables both."""
 
     mesh_id: bytes
     signer: Signer
@@ -143,11 +139,7 @@ class Beats:
         return {author for author, known in self.heard.items() if known.heard_ms < since_ms}
 
     def alive(self, now: Now) -> dict[NodeKey, str]:
-        """
-        Return the live peers, mapped to their regions (location labels).
-
-        A peer is live until it misses `MISSED_MIN` heartbeats.
-        """
+        """Return the regions of the other nodes that missed fewer than `MISSED_MIN` heartbeats."""
         return {
             author: known.beat.region
             for author, known in self.heard.items()
@@ -186,9 +178,7 @@ class Beats:
 
     def handle(self, link: int, message: Beat | Relay, now: Now) -> list[Effect]:
         """
-        Handle a peer's heartbeat, or its request to start or stop forwarding heartbeats.
-
-        A heartbeat is forwarded to other peers if it is new and its author is a member.
+        Handle a heartbeat, relaying it if it is new and a member's, or a relay request.
 
         Raises:
             ProtocolViolation: The heartbeat's signature is invalid.
@@ -226,17 +216,12 @@ class Beats:
         return self._send(known.data, author, skipped)
 
     def set_idle(self, item: Idle) -> list[Effect]:
-        """
-        Record how many of this node's agents are waiting for a task.
-
-        If the last heartbeat reported no idle agents and now there are some, the next one is sent
-        early.
-        """
+        """Record how many agents are idle. If the last beat reported none, the next is early."""
         self.idle = item.agents
         return []
 
     def on_entries(self, entries: Sequence[Entry], now: Now) -> None:
-        """Treat newly received log entries as evidence that their authors are alive."""
+        """Treat newly received entries as evidence that their authors are alive."""
         for entry in entries:
             header = entry.header
             beat = self.heard.get(header.author, _NEVER).beat
@@ -264,12 +249,7 @@ class Beats:
 
     @property
     def deadline(self) -> int | None:
-        """
-        When `tick` must next run, in monotonic ms.
-
-        That is when this node's next heartbeat is due, or a request that a peer start or stop
-        forwarding other nodes' heartbeats.
-        """
+        """When `tick` is due, in monotonic ms: for the next heartbeat or relay request."""
         if self.period_start is None:
             return None
         deadlines = (self.relays.due_ms, self._early_ms, self.period_start.mono_ms + self.beat_ms)

@@ -59,7 +59,7 @@ class Offers:
     under: WorknodeId | None = None
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
-        """Whether *task* is labelled to run in a region (location) other than this node's."""
+        """Whether *task* belongs to a region other than this node's."""
         own_region = self.beats.region
         return bool(own_region) and self.backlog.region(task) not in {"", own_region}
 
@@ -67,10 +67,10 @@ class Offers:
 
     def everywhere(self) -> Iterator[WorknodeId]:
         """
-        Yield the claimable tasks of all regions (locations), most urgent first.
+        Yield all claimable tasks, most urgent first.
 
-        Those for this node's region, or for no particular one, come first. Within a priority, tasks
-        whose claiming node is unresponsive follow the unclaimed ones.
+        Those of this node's region, or of none, come first. Within a priority, tasks with an
+        unresponsive holder follow the unclaimed ones.
         """
         yield from self.local_tasks()
         own_region = self.beats.region
@@ -79,11 +79,7 @@ class Offers:
             yield from self._offered(others, self.is_elsewhere)
 
     def local_tasks(self) -> Iterator[WorknodeId]:
-        """
-        Yield the claimable tasks for this node's region (location) or for no particular one.
-
-        If this node has no region, all claimable tasks are yielded.
-        """
+        """Yield the tasks of this node's region or of none; all, if the node has no region."""
         own_region = self.beats.region
         regions = {"", own_region} if own_region else None
         return self._offered(regions, lambda task: not self.is_elsewhere(task))
@@ -123,7 +119,7 @@ class Offers:
         """
         Choose the caller's next task, and the seconds to wait before claiming it.
 
-        Tasks for this node's region (location) are preferred.
+        Tasks for this node's region are preferred.
 
         Args:
             waited_ms: How long the caller has been idle.
@@ -143,10 +139,10 @@ class Offers:
 
     def elsewhere(self) -> Choice:
         """
-        Choose a task whose location label (region), such as `eu`, differs from this node's.
+        Choose a task of another region, if any, and the seconds to wait before claiming it.
 
-        Locations with more ready tasks than idle agents are preferred. No task is taken from a
-        responsive holder. Returns the task, if any, and the seconds to wait before claiming it.
+        Regions with more ready tasks than idle agents are preferred. No task is taken from a
+        responsive holder.
         """
         task, pause = self._from_overloaded_region(0)
         if task is not None:

@@ -44,11 +44,7 @@ _DOMAIN: Final = b"worknode-mesh progress\0"
 
 @frozen
 class Report:
-    """
-    A signed gossip message with a node's progress, as (task, timestamp, percent) items.
-
-    It has all the node's values if *is_full*, and otherwise only those that have changed.
-    """
+    """A node's progress on its tasks, in full or as changes: (task, timestamp, percent) items."""
 
     author: NodeKey
     number: int
@@ -129,7 +125,7 @@ class Progress:
         return None if self._full_ms is None else max(self._full_ms, self._sent_ms + DELTA_MS)
 
     def tick(self, now: Now) -> list[Effect]:
-        """Send this node's task progress to its peers, if a report is due."""
+        """Send a report if one is due."""
         if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
             return []
         own, is_full = self.own.reported(), self._full_ms is None or self._full_ms <= now.mono_ms

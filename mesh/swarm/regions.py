@@ -36,7 +36,7 @@ _PAUSE_S: Final = 0.1
 @frozen
 class Region:
     """
-    The numbers of nodes, busy agents and idle agents in one region (location).
+    The numbers of nodes, busy agents and idle agents in one region.
 
     `heard_s` is the seconds since any of its nodes was last known to be alive, or None.
     """
@@ -49,7 +49,7 @@ class Region:
 
 def survey(beats: Beats, backlog: Backlog, now: Now) -> dict[str, Region]:
     """
-    Return the counts of nodes and of busy and idle agents for each region (location).
+    Return the counts of nodes and of busy and idle agents for each region.
 
     A node that missed heartbeats is omitted if others in its region are still responsive. A region
     that is cut off entirely keeps its last known counts. Cost: O(nodes + tasks claimed since their
@@ -91,12 +91,12 @@ def overloaded_regions(
     beats: Beats, backlog: Backlog, now: Now, *, distances: Mapping[str, float], waited_ms: int = 0
 ) -> list[str]:
     """
-    Return the other regions (locations) with more ready tasks than idle agents, nearest first.
+    Return the other regions with more ready tasks than idle agents, nearest first.
 
     Args:
         beats: The nodes' heartbeats.
         backlog: The open tasks.
-        now: The current monotonic and wall-clock time.
+        now: Both clocks.
         distances: The distance to other regions. Unlisted ones are the farthest.
         waited_ms: How long the asking agent has been idle. After a few heartbeat intervals, any
             region with a ready task is returned, assuming that its own idle agents will not take
@@ -118,12 +118,7 @@ def overloaded_regions(
 
 
 def has_waited_enough(beats: Beats, waited_ms: int) -> bool:
-    """
-    Whether an agent has been idle long enough to take any task labelled for another region.
-
-    Nodes and tasks can have a region label, such as `eu`, and nodes prefer tasks with their own.
-    After several heartbeat intervals, the agents in the task's region have had their chance.
-    """
+    """Whether an agent has idled long enough that other regions' agents have had their chance."""
     return waited_ms >= MISSED_MIN * beats.beat_ms
 
 

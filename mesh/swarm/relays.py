@@ -41,7 +41,7 @@ class Relay:
 
 @define
 class Relays:
-    """Tracks which peer connection forwards each node's heartbeats, to avoid duplicates."""
+    """Tracks which link forwards each node's heartbeats, to avoid duplicates."""
 
     #: Link → authors whose heartbeats its peer gets elsewhere; ≤ PEERS_MAX, oldest first.
     pruned: dict[int, dict[NodeKey, None]] = field(factory=dict)
@@ -56,12 +56,7 @@ class Relays:
     missing: dict[NodeKey, int | None] = field(factory=dict)
 
     def opened(self, link: int, peer: NodeKey) -> Relay | None:
-        """
-        Return the request that asks a newly connected peer not to forward certain heartbeats.
-
-        These are the heartbeats that other connections already deliver. Returns None if there are
-        none.
-        """
+        """Return a request that a new peer not forward heartbeats that already arrive here."""
         sourced = sorted(author for author in self.source if author != peer)
         self.fallback.update(dict.fromkeys(sourced, link))
         return Relay(wanted=False, authors=tuple(sourced)) if sourced else None
@@ -81,11 +76,7 @@ class Relays:
             self.missing[author] = None
 
     def miss(self, author: NodeKey) -> None:
-        """
-        Queue a request to all peers to forward the heartbeats of *author*, which are overdue.
-
-        The request is not repeated until a heartbeat of that node has arrived again.
-        """
+        """Ask all links for an author's heartbeats, once until the next arrives."""
         if self.source.pop(author, None) is not None:
             self.missing[author] = None
 
@@ -96,9 +87,9 @@ class Relays:
 
     def on_duplicate(self, link: int, author: NodeKey, *, is_own: bool, now_ms: int) -> None:
         """
-        Record that a connection delivered a duplicate heartbeat, to later ask it to stop.
+        Record a duplicate heartbeat, to later ask its link to stop relaying.
 
-        If it came directly from its author (*is_own*), the indirect connection is stopped instead.
+        If it came directly from its author (*is_own*), the indirect link is stopped instead.
         """
         source = self.source.get(author)
         if source is None and not is_own:
@@ -114,17 +105,13 @@ class Relays:
         self._duplicates.setdefault(link, set()).add(author)
 
     def forget(self, author: NodeKey) -> None:
-        """Forget which connections deliver the heartbeats of the node *author*."""
+        """Forget which links deliver the heartbeats of *author*."""
         self.source.pop(author, None)
         self.fallback.pop(author, None)
         self.missing.pop(author, None)
 
     def on_request(self, link: int, relay: Relay) -> list[NodeKey]:
-        """
-        Apply a peer's request to start or stop forwarding certain nodes' heartbeats to it.
-
-        Returns the nodes for which forwarding resumes, whose latest heartbeat the peer may lack.
-        """
+        """Apply a peer's request. Return the authors whose latest heartbeat it may lack."""
         pruned = self.pruned.setdefault(link, {})
         if relay.wanted:
             missed = [author for author in relay.authors if author in pruned]
@@ -147,11 +134,7 @@ class Relays:
         return 0 if self.missing else self._prune_ms if self._duplicates else None
 
     def take_requests(self, links: Collection[int], now_ms: int) -> Iterator[tuple[int, Relay]]:
-        """
-        Yield the due requests to start or stop forwarding heartbeats, and dequeue them.
-
-        Each comes with the connection, among *links*, to send it on.
-        """
+        """Yield each due request once, with the link among *links* to send it on."""
         missing, self.missing = self.missing, {}
         for link in links if missing else ():
             selected = sorted(
@@ -171,7 +154,7 @@ class Relays:
 
 
 def read_relay(fields: tuple[Value, ...]) -> Relay:
-    """Decode a request to start or stop forwarding heartbeats. Raises FormError if malformed."""
+    """Decode the message's fields. Raises FormError."""
     wanted, authors = record(fields, 2, "relay")
     if not isinstance(wanted, bool):
         raise FormError(

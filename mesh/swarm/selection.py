@@ -98,11 +98,7 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
 def _own_share(
     own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
 ) -> WorknodeId:
-    """
-    Return the first task that rendezvous hashing assigns to this node rather than a rival.
-
-    If there is none, return the task for which this node's hash is lowest.
-    """
+    """Return the first task that hashes to this node, or else the one it ranks best for."""
     skipped = []
     for task in tasks:
         mine = weight(own, task)
