@@ -17,9 +17,9 @@ NO_WORKNODE: Final = WorknodeId(b"")
 @define
 class Agenda:
     """
-    A queue of triggers or alerts to evaluate, ordered by due time in ms.
+    Triggers or alerts to evaluate, by due time in ms.
 
-    An item that is scheduled twice keeps the earlier time, since an early evaluation is harmless.
+    One that is scheduled twice keeps the earlier time, since an early evaluation is harmless.
     """
 
     _when: dict[Item, int] = field(factory=dict)

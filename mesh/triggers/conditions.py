@@ -22,11 +22,7 @@ from mesh.worknode.view import Views, kind_of
 
 @define
 class ConditionEvaluator:
-    """
-    Tests tree items against triggers' filter conditions, at one instant.
-
-    It caches parsed conditions and item data, so each pass over the triggers needs a new one.
-    """
+    """Evaluates triggers' conditions on items. It caches, so each pass needs a new one."""
 
     view: View
     wall_ms: int
@@ -63,11 +59,11 @@ def with_failures(views: Views, node: WorknodeId) -> dict[str, Json]:
 
 
 def is_open(store: Store, node: WorknodeId) -> bool:
-    """Whether a tree item is unfinished. One that is not a task and has no status always is."""
+    """Whether an item is unfinished. One that is not a task and has no status always is."""
     row = row_of(store, node)
     return row is not None and (row.is_open or not (row.is_task or row.status))
 
 
 def is_open_task(store: Store, node: WorknodeId) -> bool:
-    """Whether the tree item *node* is an unfinished task."""
+    """Whether *node* is an unfinished task."""
     return kind_of(store, node) in CLAIMABLE and is_open(store, node)

@@ -47,7 +47,7 @@ class Action:
     One step that a trigger or escalation asks the node to carry out, such as atomic writes.
 
     Attributes:
-        by: The tree item that requests it, such as a trigger.
+        by: The item that requests it, such as a trigger.
         place: The parent of the item to create.
         writes: The writes; none if *problem* explains why the step cannot be done.
         program: A process to start on this machine.
@@ -79,7 +79,7 @@ class Controller(Protocol):
 
 def describe_error(error: Exception) -> str:
     """
-    Return a log message for an error that occurred while evaluating a trigger or escalation.
+    Describe, for the log, an error in evaluating a trigger or escalation.
 
     Raises:
         DamagedRecord: *error* is re-raised if it has this type, because the local storage is then

@@ -59,7 +59,7 @@ _GENERATION: Final = "_generation"
 @frozen
 class Cause:
     """
-    The reason why a trigger fires: a scheduled time, or a tree item that matches its condition.
+    The reason why a trigger fires: a scheduled time, or an item that matches its condition.
 
     Attributes:
         name: Identifies this firing of the trigger; the same on every node.
@@ -75,7 +75,7 @@ class Cause:
 @frozen
 class Effect:
     """
-    A tree item that a fired trigger creates: its id, its parent (*place*) and the writes.
+    An item that a firing creates: its id, its parent *place* and the writes.
 
     For a process item, *program* is the command to start.
     """
@@ -241,10 +241,9 @@ def is_created_by(replica: Readable, node: WorknodeId, trigger: WorknodeId) -> b
 
 def generation_of(replica: Readable, node: WorknodeId) -> int:
     """
-    Return how many triggers in a row fired on each other's output to create an item.
+    Return the length of the chain of firings that created *node*, to detect loops.
 
-    This detects trigger loops. It is 0 unless a trigger created the item in response to another
-    item.
+    It is 0 unless a trigger created the item in response to another item.
     """
     generation = read_fields(replica, node).register(NS_PLAIN, _GENERATION)
     return generation if type(generation) is int else 0

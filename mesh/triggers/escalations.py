@@ -2,7 +2,7 @@
 The escalation controller: notifies recipients in turn about stuck work, a person last.
 
 An escalation path is set on a subtree, and lists its recipients with the delay between them. An
-escalation is a tree item of kind `alert`. Each recipient is notified once, by a message whose id is
+escalation is an item of kind `alert`. Each recipient is notified once, by a message whose id is
 derived from the alert and the step. The escalation ends when its subject is done, when its cause no
 longer applies, or manually.
 """
@@ -50,11 +50,7 @@ class EscalationStep:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> tuple[WorknodeId | None, list[EscalationStep]]:
-    """
-    Return the escalation steps (whom to notify, and when) that apply to a tree item.
-
-    The first value is the item that defines them: *node* or its nearest ancestor with any, or None.
-    """
+    """Return the nearest of *node* and its ancestors that has escalation steps, and the steps."""
     for scope in (node, *ancestors_of(replica.store, node)):
         value = to_json(read_fields(replica, scope).register(NS_PLAIN, PATH))
         if isinstance(value, list):
@@ -180,11 +176,7 @@ class Escalations:
             return False
 
     def _has_activity(self, alert: WorknodeId, scope: WorknodeId) -> bool:
-        """
-        Whether any unfinished task below *scope* has changed since *alert* was created.
-
-        *alert* reports that work in the subtree *scope* has stalled, so such a change resolves it.
-        """
+        """Whether an unfinished task below *scope* has changed since *alert*, which resolves it."""
         since_ms = self._created_ms(alert)
         for node in unfinished_below(self.store, scope):
             if is_open_task(self.store, node):

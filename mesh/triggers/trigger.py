@@ -44,14 +44,14 @@ class Trigger:
     A trigger's settings: a rule that acts on a schedule, an event, a deadline or inactivity.
 
     Attributes:
-        node: The tree item that stores the trigger.
+        node: The item that stores the trigger.
         place: Its original parent. The trigger watches this subtree and creates items there.
         schedule: The cron expression of a trigger of type `cron`.
         condition: Selects the items that it watches; empty selects all.
         span_s: How long a condition must be true, how long before a date, or how long idle.
         since_ms: When its settings last changed. Earlier events are ignored.
         action: What to do, as `mesh.triggers.effects` reads it.
-        owner: The mesh node that created it; None if it was created with an idempotency key.
+        owner: The node that created it; None if it was created with an idempotency key.
         program: The command and time limit of the program that it starts; usually empty.
     """
 
@@ -71,11 +71,7 @@ class Trigger:
 
 
 def read_trigger(replica: Readable, node: WorknodeId, *, is_any: bool = False) -> Trigger | None:
-    """
-    Read a trigger's settings from the tree item *node*; None if that is not a trigger.
-
-    A paused or archived trigger also gives None, unless *is_any* is true.
-    """
+    """Return the trigger *node*, or None. Paused and archived triggers need *is_any*."""
     store = replica.store
     creation, origin = store.creation(node), store.origins.get(node)
     if creation is None or origin is None or creation[1].kind != KIND:
@@ -125,7 +121,7 @@ def settings_of(replica: Readable, node: WorknodeId) -> dict[str, Value]:
 
 def approval_of(settings: Mapping[str, Value]) -> Value:
     """
-    Encode a tamper-proof copy of the settings of a trigger that runs a program.
+    Encode the settings of a trigger that runs a program, for the register `APPROVED`.
 
     Only the node that runs the program can write this copy, and the trigger fires by it alone, so
     other members cannot change what runs there or when.
@@ -134,11 +130,7 @@ def approval_of(settings: Mapping[str, Value]) -> Value:
 
 
 def defining_entries(replica: Readable, node: WorknodeId) -> list[int]:
-    """
-    Return the numbers of the log entries that created and configured a trigger, oldest first.
-
-    Only writes of the settings that are currently in effect are included.
-    """
+    """Return the local numbers of the entries that wrote the settings in force, oldest first."""
     creation = replica.store.creation(node)
     writes = [] if creation is None else [(creation[1].hlc, creation[0])]
     cells = (_cell(replica.store, node, ns, name) for ns, name in _defining_fields(replica, node))

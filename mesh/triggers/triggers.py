@@ -200,11 +200,7 @@ class Triggers:
             yield Action(trigger.node, trigger.place, (), describe_error(error))
 
     def _fire(self, trigger: Trigger, item: Item, cause: Cause) -> Iterator[Action]:
-        """
-        Yield the actions of a fired trigger that no node has carried out yet.
-
-        Nodes wait for different times before acting; if this node's is not over, it reschedules.
-        """
+        """Yield a firing's outstanding actions if it is this node's turn; otherwise reschedule."""
         view, wall_ms = self._evaluator.view, self._evaluator.wall_ms
         missing = [
             effect
@@ -232,11 +228,7 @@ class Triggers:
             yield Action(trigger.node, effect.place, effect.writes, program=effect.program)
 
     def _reserve(self, trigger: Trigger, wall_ms: int) -> int:
-        """
-        Apply a trigger's rate limit, and return the time at which it may fire.
-
-        If that is now (*wall_ms*), the firing is counted against the limit.
-        """
+        """Count a rate-limited firing and return *wall_ms*, or return when to try again."""
         fired = self._fired.setdefault(trigger.node, deque(maxlen=CHAINED_PER_MINUTE_MAX))
         if len(fired) == fired.maxlen and 0 <= wall_ms - fired[0] < _MINUTE_MS:
             return fired[0] + _MINUTE_MS
@@ -253,10 +245,9 @@ class Triggers:
 
     def _idle_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
         """
-        Yield a reason to fire an inactivity trigger, if its subtree's open tasks are idle.
+        Fire once per period of `span_s` or more in which no task in the subtree has changed.
 
-        That is when no task there has changed for the trigger's `span_s`. It fires once per such
-        idle period.
+        The subtree must have open tasks.
         """
         span_ms = 1_000 * max(1, trigger.span_s)
         last_ms = max(self._last_activity_ms.get(trigger.node, 0), trigger.since_ms)
@@ -269,7 +260,7 @@ class Triggers:
             yield Cause(str(last_ms // span_ms), last_ms + span_ms)
 
     def _worknode_causes(self, trigger: Trigger, item: Item) -> Iterator[Cause]:
-        """Yield the reason, if any, why an event or deadline trigger fires for one tree item."""
+        """Yield the reason, if any, why an event or deadline trigger fires for one item."""
         subject, replica = item[1], self._evaluator.view.replica
         if is_created_by(replica, subject, trigger.node) or is_archived(self.store, subject):
             return
@@ -320,11 +311,10 @@ class Triggers:
 
     def _state_since(self, node: WorknodeId) -> tuple[str, int, int] | None:
         """
-        Return when an event trigger fires for an item: at the item's latest change.
+        Return an event firing as (key, time to fire, time of the event), like `_due`.
 
-        The result is (deduplication key, time to fire, time of the event), in the same form as for
-        deadlines; here both times are equal, in ms. The key is how often the item was requeued, so
-        the trigger fires once per item, and again after each requeue.
+        Both times are that of the item's latest change, in ms. The key is how often the item was
+        requeued, so the trigger fires once per item, and again after each requeue.
         """
         record = self.store.worknodes.get(node)
         if record is None:
