@@ -37,7 +37,7 @@ ROUTES_MAX: Final = 64
 
 
 class Phase(Enum):
-    """What a file transfer is waiting for: a peer that has the file, a chunk, or the disk."""
+    """What a transfer is waiting for."""
 
     LOCATING = auto()
     READING = auto()
@@ -71,11 +71,7 @@ class Transfer:
 
 @define
 class Client:
-    """
-    Fetches files from peers: finds one with a copy, reads it in chunks, and fails over.
-
-    *dial* requests a direct connection to a member.
-    """
+    """Fetches files from peers in chunks, and fails over. *dial* asks for a direct link."""
 
     neighbours: Neighbours
     dial: Callable[[NodeKey, Now], list[Effect]]
@@ -112,11 +108,7 @@ class Client:
         return [sent for t in searching for sent in self.neighbours.send(peer, self._query(t))]
 
     def unlinked(self) -> None:
-        """
-        After a peer disconnects, expire the download requests that it was serving or relaying.
-
-        The next tick then treats them as failed, and looks for another route to the file.
-        """
+        """Expire the requests whose first hop is gone; the next tick looks for another route."""
         for transfer in self.transfers:
             if transfer.phase is Phase.READING and not self.neighbours.has(transfer.route[1]):
                 transfer.due_ms = 0
@@ -251,7 +243,7 @@ class Client:
 
 
 def _length(transfer: Transfer) -> int:
-    """Return how many bytes of the file the transfer's next read request asks for."""
+    """How many bytes the next read asks for."""
     spec = transfer.spec
     remaining = spec.size - transfer.offset if isinstance(spec, FetchFile) else spec.length
     return min(remaining, CHUNK_BYTES)

@@ -68,11 +68,7 @@ class FileTransfer:
                 assert_never(item)
 
     def handle(self, link: int, message: TransferMessage, now: Now) -> list[Effect]:
-        """
-        Answer, forward or consume a peer's file transfer message.
-
-        Raises ProtocolViolation if the route in the message does not match the sending peer.
-        """
+        """Handle a peer's message. Raises ProtocolViolation if its route does not fit the link."""
         peer, own = self.neighbours.links.get(link), self.neighbours.own
         if peer is None:
             raise ProtocolViolation(

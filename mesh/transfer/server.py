@@ -23,7 +23,7 @@ SEEN_MAX: Final = 1_024
 
 @frozen
 class _Pending:
-    """A peer's file search or read request that is waiting for a local disk read."""
+    """A request that waits for the disk."""
 
     route: Route
     query: int
