@@ -66,11 +66,7 @@ _GOODBYES_MAX: Final = 16
 
 @define
 class Engine:
-    """
-    One node's protocol logic, without I/O: it turns inputs into writes and messages to send.
-
-    It routes each input to the replica, gossip, consensus or another state machine.
-    """
+    """All state machines of one node, without I/O: turns inputs into effects."""
 
     replica: Replica
     config: EngineConfig
@@ -126,11 +122,7 @@ class Engine:
     # -- the step -------------------------------------------------------------------------------
 
     def handle(self, input: Input, now: Now) -> list[Effect]:  # noqa: A002 - the field's word
-        """
-        Process one request, peer message or timer, and return the I/O actions to perform.
-
-        A local write that is refused changes nothing, and its error becomes the request's reply.
-        """
+        """Handle one input. A refused local write changes nothing, and its error is the reply."""
         if isinstance(input, Submit):
             try:
                 return self.replica.submit(input, now)
@@ -190,7 +182,7 @@ class Engine:
         return effects
 
     def committed(self) -> None:
-        """Tell the replica that the database writes of the last batch of inputs are committed."""
+        """Note that the batch's records are on disk."""
         self.replica.entry_store.committed()
 
     @property
@@ -220,11 +212,7 @@ class Engine:
         return effects
 
     def status(self, now: Now, heard_ms: Mapping[int, int] | None = None) -> dict[str, object]:
-        """
-        Return the node's status report: its replica, peer connections and sync progress.
-
-        *heard_ms* gives the time of the last activity on each connection, if known.
-        """
+        """Return the measured status. *heard_ms* gives the last activity on each link, if known."""
         syncs, peers, goodbyes = (
             self.reconcile.status(),
             self.membership.peers_view(),
@@ -259,7 +247,7 @@ class Engine:
         return self.reconcile.drained(item.link, now)
 
     def _forget(self, link: int) -> None:
-        """Drop the state of a closing peer connection, so that its further messages are ignored."""
+        """Drop the state of a closing link, so that its further messages are ignored."""
         self.links.pop(link, None)
         self.hello_timeouts.cancel(link)
         self.broadcast.closed(link)
@@ -387,7 +375,7 @@ class Engine:
     def _ingest(
         self, batch: Sequence[bytes], now: Now, link: int | None, hops: int | None = None
     ) -> tuple[Outcome, list[Effect]]:
-        """Pass received log entries to the replica, and gossip onward those that it accepts."""
+        """Pass entries to the replica and broadcast those that it accepts."""
         outcome, effects, violation = self.replica.receive(batch, now)
         if outcome.stored or outcome.new_positions:
             # A restored node is getting its own entries back, so update how far its logs were sent.
@@ -419,11 +407,7 @@ class Engine:
         return self._mark_sent() + self.broadcast.new_entries(fresh, None, now)
 
     def _mark_sent(self) -> list[Effect]:
-        """
-        Store the latest position of the logs that this node writes, before sending them to a peer.
-
-        This records which of its entries other nodes may already have.
-        """
+        """Persist how far this node's lanes may have been sent, before any entry leaves."""
         heads = self.replica.port.own_heads(self.replica.author)
         if heads == self.sent or not any(state.hello for state in self.links.values()):
             return []

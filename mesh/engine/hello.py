@@ -78,7 +78,7 @@ NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
 @define
 class HelloTimeouts:
-    """Deadlines for new connections on which the peer has not sent its first message (hello)."""
+    """Deadlines for new links on which the peer has not sent its hello."""
 
     #: Deadline per link, in monotonic ms. Ascending, because the timeout is constant.
     _due_ms: dict[int, int] = field(factory=dict)
@@ -92,12 +92,12 @@ class HelloTimeouts:
 
     @property
     def deadline(self) -> int | None:
-        """The monotonic time in ms at which the next connection's handshake times out, or None."""
+        """The earliest deadline, in monotonic ms, or None."""
         return next(iter(self._due_ms.values()), None)
 
     def overdue(self, now: Now) -> list[int]:
         """
-        Return the connections whose peer has not sent its first message (hello) in time.
+        Return the links whose peer has not sent its hello in time.
 
         Call this after a batch of inputs, not on a timer input: with a slow disk, the hello may be
         queued behind the timer.
@@ -145,11 +145,7 @@ class RemotePeer:
 
 @frozen
 class Evidence:
-    """
-    The verified chain of signed permissions (grants) by which a peer proves its membership.
-
-    It singles out the peer's own grant, and that of the invitation that it joined with, if any.
-    """
+    """What a peer's grant chain proves by itself: its member grant, and any ticket it used."""
 
     entries: tuple[Entry, ...]
     member: Entry | None
@@ -195,12 +191,7 @@ def build_hello(
 
 
 def chain_of(replica: Replica, reader: LogReader) -> tuple[bytes, ...]:
-    """
-    Return the signed grants, from the founder's down to this node's, that prove its membership.
-
-    They are sent to peers on connecting. They come from the replicated log, or from the node's
-    invitation ticket if it has not synced yet.
-    """
+    """Return the grants that prove this node's membership, from its log or else its ticket."""
     stored = replica.own_chain()
     if stored:
         return stored if _fits(stored) else _shorter_chain(replica)
@@ -218,17 +209,16 @@ def _fits(chain: tuple[bytes, ...]) -> bool:
 
 def _shorter_chain(replica: Replica) -> tuple[bytes, ...]:
     """
-    Return a chain of signed grants that proves this node's membership and fits in a handshake.
+    Return another grant chain of this node that fits in a hello; empty if none does.
 
-    It is used when the usual chain is too large: a node that was admitted more than once has
-    several. The result is empty if none fits.
+    A node that was admitted more than once has several.
     """
     leaves = replica.writer.session_grants.memberships()
     return next(filter(_fits, map(replica.port.chain_of, leaves)), ())
 
 
 def join_signer(reader: LogReader) -> SeedSigner | None:
-    """Return the key from the invitation this node joined with; None if it created the mesh."""
+    """Return the key from the ticket this node joined with; None if it created the mesh."""
     seed = reader.meta("join_seed")
     return None if seed is None else SeedSigner(seed)
 
@@ -264,7 +254,7 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
     """
     Whether the node *key* belongs to the mesh, as its owner or by an unexpired, unrevoked grant.
 
-    The key inside an invitation ticket is not a member: it can only admit one.
+    The key inside a ticket is not a member: it can only admit one.
     """
     ledger = replica.entry_store.ledger
     return ledger.is_current_root(key) or ledger.member_until(key) > now.wall_ms
@@ -272,7 +262,7 @@ def is_member(replica: Replica, key: NodeKey, now: Now) -> bool:
 
 def check_heads(hello: Hello, replica: Replica, key: NodeKey) -> None:
     """
-    Check a connecting peer's report of the latest log entries that it has from this node.
+    Check the heads that the caller, *key*, reports for this node's own lanes.
 
     Raises:
         Refused: The peer has more of this node's entries than the node itself, as after a restore
@@ -324,12 +314,12 @@ def _invalid_grant_reason(entries: tuple[Entry, ...], replica: Replica) -> str:
 
 def read_chain(chain: tuple[bytes, ...], replica: Replica, peer: NodeKey) -> Evidence:
     """
-    Verify a peer's chain of delegated grants: signatures, permissions and recipient.
+    Verify a peer's grant chain: signatures, permissions and recipient.
 
     Cost: 55 µs per grant.
 
     Raises:
-        Refused: The chain does not lead from this mesh's first log entry to *peer*.
+        Refused: The chain does not lead from this mesh's genesis to *peer*.
     """
     verifier = replica.admission.verifier
     try:
@@ -379,9 +369,9 @@ def _check_ticket_use(
     evidence: Evidence, signature: bytes, replica: Replica, caller: RemotePeer, now: Now
 ) -> None:
     """
-    Refuse a joining peer if its invitation is used up, has expired, or is not its own.
+    Refuse a joining peer if its ticket is used up, has expired, or is not its own.
 
-    An invitation whose use the inviter has already confirmed is accepted even after it expires.
+    A ticket whose use the inviter has pinned is accepted even after it expires.
     """
     member, join_grant = evidence.member, evidence.join_grant
     assert member is not None
@@ -412,12 +402,7 @@ def _check_ticket_use(
 
 
 def _is_pinned(evidence: Evidence) -> bool:
-    """
-    Whether the last of a peer's credentials is its inviter's signed confirmation that it joined.
-
-    Such a confirmation (a pin) shows which node used the invitation, so the peer is accepted even
-    after the invitation has expired.
-    """
+    """Whether a grant chain ends with the inviter's pin of the ticket's use."""
     last, member, join_grant = evidence.entries[-1], evidence.member, evidence.join_grant
     assert member is not None
     assert join_grant is not None

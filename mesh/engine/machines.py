@@ -61,7 +61,7 @@ class Machines:
     def of(
         cls, replica: Replica, reader: LogReader, membership: Membership, config: EngineConfig
     ) -> Machines:
-        """Create one node's state machines for heartbeats, Raft, file transfer and the like."""
+        """Create the state machines of one node."""
         beats = Beats(
             mesh_id=replica.mesh_id,
             signer=replica.signer,
@@ -119,7 +119,7 @@ class Machines:
     def handle_local(
         self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
     ) -> list[Effect]:
-        """Route a local request to the protocol that serves it, such as Raft or file transfer."""
+        """Route a local request to its state machine."""
         if isinstance(item, FileInput):
             return self.files.local(item, now)
         match item:
@@ -159,7 +159,7 @@ class Machines:
 
     @property
     def deadline(self) -> int | None:
-        """The monotonic time in ms at which the earliest peer protocol timer is due, or None."""
+        """When a `tick` is due, in monotonic ms."""
         deadlines = (machine.deadline for machine in self.all)
         return min((due for due in deadlines if due is not None), default=None)
 
@@ -178,11 +178,7 @@ def _is_over(replica: Replica, holding: ExclusiveClaim) -> bool:
 
 
 def _may_claim(replica: Replica, author: NodeKey, request: ClaimRequest) -> bool:
-    """
-    Whether the node *author* has permission to claim a task, and asks the right Raft group.
-
-    The request must name one of the groups that decide, or once decided, which agent gets the task.
-    """
+    """Whether *author* may claim the task, and the lot is that of a current or past seat of it."""
     claim = Op(OP_CLAIM, 0, request.node, (), Claim(1, 0))
     return _lot_matches(replica, request) and would_be_valid(replica, author, claim)
 
@@ -193,12 +189,7 @@ def _lot_matches(replica: Replica, request: ClaimRequest | HandoverRequest) -> b
 
 
 def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
-    """
-    Whether to accept a request that other nodes decide from now on which agent gets a task.
-
-    The proposed nodes must be those now configured for the task, and the request must name a Raft
-    group that has, or once had, that role.
-    """
+    """Whether the lot is that of a current or past seat, and the new voters are configured."""
     try:
         read_voters(request.keys)
     except FormError:
@@ -211,12 +202,7 @@ def _may_hand_over(replica: Replica, request: HandoverRequest) -> bool:
 
 
 def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bool:
-    """
-    Whether the node *author* may make this write to a tree item's strongly consistent field.
-
-    It needs write permission, and must name the Raft group configured to approve the field's
-    writes.
-    """
+    """Whether these voters decide the field, and *author* may write it."""
     try:
         check_change(request)
     except FormError:
@@ -232,12 +218,7 @@ def _may_change(replica: Replica, author: NodeKey, request: ChangeRequest) -> bo
 
 
 def _decided(replica: Replica, request: ChangeRequest) -> int:
-    """
-    Return the Raft log index of the latest write to a field that has reached this replica.
-
-    Returns `INT_MAX` if writes to the field no longer go through the Raft group that *request*
-    names.
-    """
+    """Return the field's last decision in the log, or `INT_MAX` if other voters now decide."""
     store, name = replica.store, request.name.decode()
     level = level_of(store, request.node, name)
     if level is None or level.voters is None or level.voters.lot != request.lot:

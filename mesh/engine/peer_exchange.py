@@ -33,14 +33,14 @@ from mesh.gossip.tree import put
 from mesh.replica.replica import Replica
 
 #: Entries of the revoker's log sent to a revoked peer, which may lack those before the revocation.
-#: An estimate: the invitations and sessions of a busy day.
+#: An estimate: the tickets and sessions of a busy day.
 REVOCATION_ENTRIES_MAX: Final = 64
 REVOCATION_BYTES_MAX: Final = 256 * 1024
 
 
 @define
 class ExchangeState:
-    """One connection's state for sharing peer addresses: its rate limit and deferred addresses."""
+    """The peer exchange state of one link."""
 
     peer: Peer
     #: Number of members that the peer has announced since `window_start_ms`.
@@ -133,7 +133,7 @@ def goodbye(
     text: str,
 ) -> list[Effect]:
     """
-    Close a peer connection with a reason, first sending a revoked peer its revocation.
+    Close a link with a reason, first sending a revoked peer its revocation.
 
     No other node will sync with that peer again, and its operator needs to see the revocation.
     """
@@ -164,11 +164,10 @@ def former_members(
     links: Mapping[int, LinkState], replica: Replica, settled: Collection[LaneKey], now: Now
 ) -> list[tuple[int, str]]:
     """
-    Return the connections whose peer is no longer a member, sorted, each with the reason.
+    Return the links whose peer is no longer a member, with the reason, ascending.
 
-    Membership expires without notice, so each connection is checked periodically. All are checked
-    at once after a revocation, or if *settled* includes a log of permission grants. *settled* lists
-    logs in which one of two conflicting histories was just chosen, which voids grants in the other.
+    Grants expire silently, so each link is checked every `REPAIR_INTERVAL_MS`. All links are
+    checked at once after a revocation, or when a fork of an authority lane is *settled* again.
     """
     check_all = replica.entry_store.take_revocation_flag() or any(
         lane == LANE_AUTHORITY for _, lane in settled
