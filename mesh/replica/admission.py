@@ -9,7 +9,7 @@ Admission of entries received from peers (see docs/internals/formats/log.md).
     chained, with a known author          store (`mesh.replica.state.entry_store`)
 
 Signatures are verified before an entry is buffered, so nobody can fill a buffer in another author's
-name. A *lane* is one of an author's two logs.
+name.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ _REFUSED: Final = {
 
 @frozen
 class Refusal:
-    """A received log entry that was permanently rejected: its log position and the reason."""
+    """A permanently rejected entry and the reason."""
 
     author: NodeKey
     lane: int
@@ -55,7 +55,7 @@ class Refusal:
 
 @define
 class Outcome:
-    """The result of processing a batch of a peer's log entries: what was stored or rejected."""
+    """The result of admitting one batch of entries."""
 
     stored: list[Entry] = field(factory=list)
     records: list[Record] = field(factory=list)
@@ -81,16 +81,11 @@ class Outcome:
 
     @property
     def divergences(self) -> list[tuple[tuple[int, NodeKey], int]]:
-        """Where a peer's copies of logs differ from ours, as ((log type, author), sequence)."""
+        """Where a peer's copies of lanes differ from ours, as ((lane, author), seq)."""
         return sorted(((lane, author), seq) for (author, lane), seq in self.mismatches.items())
 
     def note(self, change: Change) -> None:
-        """
-        Add to this batch's result what changed when a received entry or fork evidence was stored.
-
-        That is authors whose entries are now accepted, logs found to have conflicting versions, and
-        logs closed (or reopened) because of their number of unauthorized entries.
-        """
+        """Merge in the ledger's result for one entry or fork proof."""
         self.introduced.extend(change.introduced)
         self.settled.update(change.lanes)
         self.ended.update(change.ended)
@@ -99,7 +94,7 @@ class Outcome:
 
 @define
 class Admission:
-    """Verifies the signed log entries received from peers, then stores, buffers or rejects them."""
+    """Verifies received entries, then stores, buffers or rejects them."""
 
     entry_store: EntryStore
     mesh_id: bytes
@@ -116,7 +111,7 @@ class Admission:
 
     def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Outcome:
         """
-        Verify and store a peer's encoded log entries, which may be unordered or duplicated.
+        Verify and store a peer's encoded entries, which may be unordered or duplicated.
 
         Raises:
             ProtocolViolation: An entry is malformed or has a bad signature. Earlier entries of the
@@ -164,11 +159,9 @@ class Admission:
 
     def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
         """
-        Check whether an author's log split into two histories earlier than a peer has shown.
+        Note an earlier fork if the predecessor of a proof's header *signed* is not the stored one.
 
-        The peer has sent two conflicting headers that the author signed for one position; *signed*
-        is one of them. If its predecessor is not the entry stored here, the split is earlier. That
-        position goes into `outcome.mismatches`, so that the node searches for it with the peer.
+        Its position goes into `outcome.mismatches`, so that the node searches for it with the peer.
         """
         key, before = (signed.header.author, signed.header.lane), signed.header.seq - 1
         lane = self.entry_store.ledger.lane(*key)
@@ -187,7 +180,7 @@ class Admission:
         )
 
     def admit_new_authors(self, *, wall_ms: int) -> Outcome:
-        """Retry log entries that were buffered for lack of a grant, if it has since arrived."""
+        """Retry entries that were buffered for lack of a grant, if it has since arrived."""
         outcome = Outcome()
         self._admit(self._take_new_authors(), outcome, wall_ms)
         return outcome
@@ -200,7 +193,7 @@ class Admission:
                 queue.extend(self._take_new_authors())
 
     def _take_new_authors(self) -> list[Entry]:
-        """Remove and return the buffered log entries of newly authorized authors, last first."""
+        """Remove and return the buffered entries of newly authorized authors, last first."""
         if not self.entry_store.new_authors:
             return []
         authors, self.entry_store.new_authors = self.entry_store.new_authors, []
@@ -216,7 +209,7 @@ class Admission:
         return [self.deferred.take(entry_id) for entry_id in waiting]
 
     def _place(self, entry: Entry, outcome: Outcome, wall_ms: int) -> bool:
-        """Store, buffer or reject one verified log entry. Return whether it is newly stored."""
+        """Store, buffer or reject one verified entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
         placement = self.entry_store.ledger.place(header, entry.id)
@@ -256,7 +249,7 @@ class Admission:
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
 
     def refuse(self, entry: Entry, reason: str, outcome: Outcome) -> None:
-        """Record in *outcome*, and in the recent rejections, that a log entry was rejected."""
+        """Report a permanently rejected entry."""
         refusal = Refusal(entry.header.author, entry.header.lane, entry.header.seq, reason)
         outcome.refused.append(refusal)
         self.refusals.append(refusal)
@@ -265,7 +258,7 @@ class Admission:
 
 class BadEntry(ProtocolViolation):
     """
-    A peer sent a malformed or badly signed log entry or fork proof.
+    A peer sent a malformed or badly signed entry or fork proof.
 
     `outcome` is the result for the valid entries that preceded it in the same batch.
     """

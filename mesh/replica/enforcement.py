@@ -36,7 +36,7 @@ _UNSTABLE = frozenset({"path", "short", "children", "updated", "updated_by", "st
 
 @define(eq=False)
 class Enforcement:
-    """Finds tasks marked completed without an approval that policy (a gate) requires."""
+    """Finds completed tasks that lack an approval which a gate requires."""
 
     replica: Replica
     #: Tasks whose answer depends on entries that have not arrived, and the log's size at the time.
@@ -50,12 +50,7 @@ class Enforcement:
         )
 
     def stale(self) -> list[WorknodeId]:
-        """
-        Return the completed tasks for which to decide again whether they needed an approval.
-
-        The last decision was inconclusive, because it depended on log entries that had not been
-        replicated here yet. A task is returned once, when more entries have arrived.
-        """
+        """Return, once, the undecided tasks to check again because more entries have arrived."""
         if not self._undecided:
             return []
         size = self._log_size()
@@ -96,11 +91,7 @@ class Enforcement:
         )
 
     def _written_after(self, task_id: WorknodeId, hlc: int) -> set[str]:
-        """
-        Return the names of a task's fields that were written after the timestamp *hlc*.
-
-        This reads the log, because the state of a set field keeps no trace of removals.
-        """
+        """Return the fields written after *hlc*, from the log, since sets forget removals."""
         entry_store, names = self.replica.entry_store, set[str]()
         for n in entry_store.touching(task_id):
             data = (

@@ -21,7 +21,7 @@ LaneKey = tuple[NodeKey, int]
 @define
 class EntryBuffer:
     """
-    A size-limited buffer for received log entries that cannot be stored yet.
+    A size-limited buffer for received entries that cannot be stored yet.
 
     When it is full, the oldest entry of the author using the most space is evicted.
     """
@@ -43,7 +43,7 @@ class EntryBuffer:
         return len(self.entries)
 
     def put(self, entry: Entry) -> bool:
-        """Buffer a log entry, evicting others if full. Return whether it is new. Cost: O(log n)."""
+        """Buffer an entry, evicting others if full. Return whether it is new. Cost: O(log n)."""
         if entry.id in self.entries:
             return False
         author = entry.header.author
@@ -74,7 +74,7 @@ class EntryBuffer:
         return self._greatest[0][1]
 
     def take(self, entry_id: bytes) -> Entry:
-        """Remove the log entry with this id from the buffer and return it."""
+        """Remove and return one entry."""
         entry = self.entries.pop(entry_id)
         self.size -= len(entry.body)
         author = entry.header.author
@@ -93,15 +93,15 @@ class EntryBuffer:
         return entry
 
     def at(self, key: LaneKey, seq: int) -> list[bytes]:
-        """Return the ids of the buffered entries with sequence number *seq* in the log *key*."""
+        """Return the ids of the entries buffered at *seq* of the lane *key*."""
         return list(self._lanes.get(key, {}).get(seq, ()))
 
     def lowest_seq(self, author: NodeKey, lane: int) -> int:
-        """Return the lowest buffered sequence number in one of an author's logs, or 0."""
+        """Return the lowest buffered seq of a lane, or 0."""
         return min(self._lanes.get((author, lane), ()), default=0)
 
     def of_author(self, author: NodeKey) -> list[bytes]:
-        """Return the ids of an author's buffered entries, ordered by log and sequence number."""
+        """Return the ids of an author's buffered entries, ordered by lane and seq."""
         ids: list[bytes] = []
         for lane in (0, 1):
             seqs = self._lanes.get((author, lane), {})
@@ -110,5 +110,5 @@ class EntryBuffer:
         return ids
 
     def lanes(self) -> list[LaneKey]:
-        """Return the logs that have buffered entries, as sorted (author, log type) pairs."""
+        """Return the lanes that have buffered entries, sorted."""
         return sorted(self._lanes)

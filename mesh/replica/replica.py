@@ -68,11 +68,7 @@ _RELEASE_BYTES: Final = 256
 
 @define
 class Replica:
-    """
-    One node's copy of the mesh: the signed logs, and the tree of items built from them.
-
-    It does no I/O. Reads are plain calls; changes return effects for the caller to execute.
-    """
+    """One node's copy of the mesh. Reads are plain calls; changes return effects."""
 
     mesh_id: bytes
     signer: Signer
@@ -154,7 +150,7 @@ class Replica:
 
     @property
     def name(self) -> str:
-        """The mesh's name, as recorded in its first log entry."""
+        """The mesh's name, from its genesis."""
         genesis = self.entry_store.ledger.genesis
         return genesis.name if genesis is not None else ""
 
@@ -176,11 +172,11 @@ class Replica:
         return self.entry_store.hash.value(RULES_VERSION)
 
     def frontier_hash(self) -> bytes:
-        """Return one hash that summarizes how much of every author's logs this node has."""
+        """Return one hash of the whole frontier."""
         return self.port.frontier.auth_root[:16] + self.port.frontier.data_root[:16]
 
     def counts(self) -> dict[str, int]:
-        """Return status counters: stored log entries and items, and what waits to be applied."""
+        """Return status counters: stored entries and items, and what waits to be applied."""
         entry_store = self.entry_store
         return {
             "entries": entry_store.table.last,
@@ -193,7 +189,7 @@ class Replica:
         }
 
     def forked(self) -> list[LaneKey]:
-        """Return the logs proven to have two conflicting versions, as (author, log type) pairs."""
+        """Return the lanes that are proven to have forked."""
         ledger = self.entry_store.ledger
         lanes = ((key, ledger.lane(*key)) for key in ledger.lanes())
         return [key for key, lane in lanes if lane is not None and lane.fork_seq is not None]
@@ -204,7 +200,7 @@ class Replica:
 
     def operations_on(self, node: WorknodeId) -> list[Op]:
         """
-        Return all logged operations on a tree item, valid or not.
+        Return all logged operations on an item, valid or not.
 
         The list is empty while a new member is still downloading the log.
         """
@@ -215,19 +211,14 @@ class Replica:
         return [op for op in parsed if op is not None and op.node == node]
 
     def body_of(self, entry_id: bytes) -> bytes:
-        """Return the encoded body of the log entry with this id; empty if it has not arrived."""
+        """Return the body of an entry; empty if it has not arrived."""
         n = self.table.number.get(entry_id)
         return b"" if n is None or self.entry_store.is_behind else self.entry_store.read(n).body
 
     # -- changing -------------------------------------------------------------------------------
 
     def receive(self, batch: Sequence[bytes], now: Now) -> tuple[Outcome, list[Effect], str]:
-        """
-        Verify, store and apply log entries from a peer.
-
-        Return what was stored or rejected, the I/O actions to run, and a description of the peer's
-        protocol violation, if any.
-        """
+        """Admit a peer's entries. Return the outcome, effects and any protocol violation."""
         assert self.writer.group is None, "no entry is applied while a write batch is open"
         offence = ""
         try:
@@ -270,12 +261,7 @@ class Replica:
         return effects + self.finish()
 
     def _proofs(self, outcome: Outcome) -> list[Record]:
-        """
-        Return database records for new evidence that an author signed two conflicting entries.
-
-        The evidence is the two signed headers. It needs its own record only if one of them arrived
-        without its entry, and so cannot be read back from the log.
-        """
+        """Return records for the new fork proofs whose two entries are not both in the log."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):
             author_log = self.entry_store.ledger.lane(author, lane)
@@ -292,7 +278,7 @@ class Replica:
         return self.writer.submit(request, now)
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
-        """Sign a permission grant and append it to the log. Return I/O actions and its id."""
+        """Issue a grant. Return the effects and its id."""
         effects, grant_id = self.writer.issue_grant(request, now)
         outcome = self.admission.admit_new_authors(wall_ms=now.wall_ms)
         self.writer.fresh += outcome.stored
@@ -304,12 +290,12 @@ class Replica:
         return self.writer.seal() + self.finish()
 
     def seal_pending(self, now: Now, only: set[WorknodeId] | None = None) -> list[Effect]:
-        """Append all buffered writes to the log, or only those to the tree items in *only*."""
+        """Append all buffered writes to the log, or only those to the items in *only*."""
         self.entry_store.report_displaced()  # This is the last call before a node stops.
         return self.writer.seal_pending(now, only=only) + self.writer.seal() + self.finish()
 
     def finish(self) -> list[Effect]:
-        """Complete a change to the log: update the version vector and the tree, and emit events."""
+        """Complete a change to the log: update the frontier and the tree, and emit events."""
         self.port.refresh()
         effects = self._recover()
         self.entry_store.fold.fold_due(self.entry_store.clock.last)
@@ -317,32 +303,21 @@ class Replica:
 
     def track_clocks(self, now: Now) -> None:
         """
-        Record the offset between wall and monotonic time, for scheduling timed work.
+        Record the offset between wall and monotonic time, which sets when parked entries are due.
 
-        It is needed to delay log entries from authors whose clocks run ahead. Also schedule a check
-        for tree items whose parent changed because concurrent moves conflicted.
+        Also schedule a check for items displaced by concurrent moves.
         """
         self.clock_offset_ms = now.wall_ms - now.mono_ms
         self.entry_store.schedule_displacement_check(now.mono_ms)
 
     def wake(self, now: Now) -> list[Effect]:
-        """
-        Do the replica's timed work that is due, and return the I/O actions for its events.
-
-        Log entries delayed because their author's clock ran ahead are applied once local time has
-        caught up. Subscribers are notified of tree items whose move was undone by a conflicting
-        one.
-        """
+        """Apply the parked entries that are due, and report items displaced by concurrent moves."""
         self.track_clocks(now)
         self.entry_store.wake(now)
         return self.events()
 
     def _pin_joins(self, now: Now) -> list[Effect]:
-        """
-        Record in this node's log the first use of each invitation ticket that it issued.
-
-        The record (a pin) names the joiner's entry, so that a second use by a thief is detected.
-        """
+        """Pin the first use of each ticket that this node issued, so that a thief's is detected."""
         keys = self.entry_store.ledger.join_keys
         by_leaf: dict[bytes, list[PinRow]] = {}
         for row in keys.pins_wanted(self.author):
@@ -365,13 +340,7 @@ class Replica:
 
     @property
     def wake_mono_ms(self) -> int | None:
-        """
-        The monotonic time in ms of the replica's next timed work, or None if there is none.
-
-        That is applying an entry delayed for clock skew, re-signing this node's unreplicated writes
-        after a change of signing key, or notifying subscribers of tree items whose move was undone
-        by a conflicting one.
-        """
+        """When a parked entry, reissue step or displacement check is due, in monotonic ms."""
         wake, dues = (
             self.entry_store.next_wake_ms(),
             [self.reissue.due_ms, self.entry_store.displacement_due_ms],
@@ -382,10 +351,9 @@ class Replica:
 
     def own_chain(self) -> tuple[bytes, ...]:
         """
-        Return the encoded chain of grants that proves this node's membership to a peer.
+        Return this node's membership chain, with the pin of its join if that is stored.
 
-        It includes the inviter's confirmation of the join, if stored. Empty until the chain's
-        entries are stored.
+        Empty until the ledger has the chain.
         """
         ledger = self.entry_store.ledger
         if ledger.is_current_root(self.author):
@@ -394,17 +362,17 @@ class Replica:
         return self.port.chain_of(grant_id) + self.port.pin_of(grant_id) if grant_id else ()
 
     def lowest_deferred(self, author: NodeKey, lane: int) -> int:
-        """Return the lowest sequence number buffered behind a gap in an author's log, or 0."""
+        """Return the lowest seq buffered behind a gap in a lane, or 0."""
         return self.admission.deferred.lowest_seq(author, lane)
 
     def take_new_entries(self) -> list[Entry]:
-        """Return the log entries that this node has written since the last call, for broadcast."""
+        """Return this node's entries since the last call, for broadcast."""
         fresh, self.writer.fresh = self.writer.fresh, []
         return fresh
 
     def snapshot(self, *, least: int = SNAPSHOT_ENTRIES) -> list[Effect]:
         """
-        Snapshot the state if at least *least* log entries were added since the last snapshot.
+        Snapshot the state if at least *least* entries were added since the last snapshot.
 
         Also do so if many finished tasks are packed for storage: they stay in memory until a
         snapshot writes them to disk.
@@ -448,11 +416,10 @@ class Replica:
 
     def resume_reissue(self, equal: Callable[[], Iterable[NodeKey]], now: Now) -> list[Effect]:
         """
-        Resume the writes that had to wait until this node was in sync with its peers (*equal*).
+        Resume the writes that waited until this node was in sync with the peers *equal*.
 
-        These are writes left unlogged by its last run, and those to sign again after a change of
-        signing key. Otherwise log a release for each of its task claims that a competing claim has
-        beaten, so that late entries cannot make it win again.
+        These are start-up rows and stranded entries. Otherwise release each of this node's lost
+        claims, so that late entries cannot make it win again.
         """
         if self.startup_rows.is_waiting and not self.writer.blocked and any(equal()):
             self.startup_rows.release()
@@ -464,7 +431,7 @@ class Replica:
         self, heads: Sequence[SignedHeader | None], peer: NodeKey = _UNKNOWN_PEER
     ) -> str:
         """
-        Compare a peer's latest entries (heads) of this node's logs with the local logs.
+        Compare a peer's heads of this node's lanes with the local ones.
 
         Return "" if all is well, else the reason to disconnect. If the peer has entries that this
         node lacks, the node was restored from an old copy or is running twice. Writing is then
@@ -496,12 +463,11 @@ class Replica:
 
 def release_dead_claims(writer: Writer, now: Now) -> list[Effect]:
     """
-    Log a release for each of this node's task claims that no longer holds its task.
+    Release each of this node's lost claims, in the session that made it.
 
-    A competing claim won, for example, and the agent stopped. Without a release, a late log entry
-    could make the claim win again with nobody working. Each release is written as the agent that
-    made the claim; the caller signs the batch. Nothing is written until the log has grown since
-    start-up, because a node started from a copied data directory must not write unprompted.
+    Without a release, a late entry could make the claim win again with nobody working. The caller
+    seals the group. Nothing is written until the log has grown since start-up, because a node
+    started from a copied home must not write unprompted.
     """
     entry_store = writer.entry_store
     entry_store.claims.refresh()

@@ -9,11 +9,7 @@ from mesh.replica.state.authorize import VALID, authorize_op
 
 
 def would_be_valid(replica: Replica, author: NodeKey, op: Op) -> bool:
-    """
-    Whether the member *author* has a grant that would let it write the operation *op*.
-
-    The node itself is taken as the writer, so grants restricted to one of its agents do not apply.
-    """
+    """Whether *op* would be valid if the default session of *author* wrote it."""
     origins, ledger = replica.store.authorization_origins(), replica.entry_store.ledger
     # The founder has no grant.
     root = ledger.authority(b"", author) if ledger.is_current_root(author) else None

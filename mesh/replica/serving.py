@@ -24,11 +24,7 @@ _ENTRIES_AT_ONCE_MAX: Final = 4_096
 
 @define
 class Serving:
-    """
-    Gives the gossip protocol read access to the stored logs and their version vector.
-
-    The version vector (frontier) has one row per author's log, which names its latest entry.
-    """
+    """Gives gossip read access to the stored lanes and their frontier."""
 
     entry_store: EntryStore
     mesh_id: bytes
@@ -37,11 +33,11 @@ class Serving:
 
     @property
     def version(self) -> int:
-        """A counter, local to this process, that increases when the version vector changes."""
+        """A counter, local to this process, that increases when the frontier changes."""
         return self.frontier.version
 
     def refresh(self) -> None:
-        """Update the version vector (frontier) for the logs that may have changed."""
+        """Update the frontier for the lanes that may have changed."""
         if not self.entry_store.moved:
             return
         for author, lane in sorted(self.entry_store.moved):
@@ -49,29 +45,25 @@ class Serving:
         self.entry_store.moved.clear()
 
     def roots(self) -> tuple[bytes, bytes]:
-        """Return two hashes of the version vector: over all permission logs and all data logs."""
+        """Return the frontier's roots: over the authority lanes and over the data lanes."""
         return self.frontier.auth_root, self.frontier.data_root
 
     def rows(self, lane: int) -> Sequence[FrontierRow]:
-        """Return the version vector's rows for one log type (*lane*), ascending by author."""
+        """Return the frontier's rows for one lane number, ascending by author."""
         return list(self.frontier.rows(lane))
 
     def rows_since(self, version: int) -> Sequence[FrontierRow]:
-        """Return the version vector's rows changed after *version*, by log type and author."""
+        """Return the rows changed after *version*, ascending by (lane, author)."""
         moved = self.frontier.rows_since(version)
         return sorted(moved, key=lambda row: (row.lane, row.author))
 
     def row(self, author: NodeKey, lane: int) -> FrontierRow:
-        """Return the version vector's row for one author's log; its `seq` is 0 if that is empty."""
+        """Return the row of one lane; its `seq` is 0 if the lane is empty."""
         row = self.frontier.row(author, lane)
         return row or FrontierRow(author, lane, 0, self.mesh_id, b"")
 
     def own_heads(self, author: NodeKey) -> tuple[int, int]:
-        """
-        Return how many entries are stored of an author's permission log and of its data log.
-
-        This includes entries that the version vector does not advertise.
-        """
+        """Return the lengths of an author's two lanes, including entries beyond the frontier."""
         # Called for every input, so the loop is unrolled.
         ledger = self.entry_store.ledger
         authority, data = ledger.lane(author, LANE_AUTHORITY), ledger.lane(author, LANE_DATA)
@@ -81,11 +73,7 @@ class Serving:
         )
 
     def _id_at(self, author: NodeKey, lane: int, seq: int) -> bytes | None:
-        """
-        Return the id of a log's entry at position *seq*, or None.
-
-        In a forked log, the branch confirmed by other members is preferred to the first one stored.
-        """
+        """Return the id at *seq* on the selected branch, else on the first stored; or None."""
         return self._ids_at(author, lane, (seq,))[0]
 
     def _ids_at(self, author: NodeKey, lane: int, seqs: Sequence[int]) -> list[bytes | None]:
@@ -103,9 +91,9 @@ class Serving:
 
     def _forwardable(self, n: int) -> Entry | None:
         """
-        Return stored log entry *n* for sending to a peer; None if unavailable or forged.
+        Return entry *n* for a peer; None if unavailable or forged.
 
-        The signature is checked first if the entry came from a not yet verified bootstrap transfer.
+        The signature is checked first if the entry came from a loan that is not verified yet.
         """
         try:
             entry = self.entry_store.read(n)
@@ -122,9 +110,9 @@ class Serving:
         self, author: NodeKey, lane: int, first: int, last: int, bytes_max: int
     ) -> Sequence[bytes]:
         """
-        Return the encoded entries *first* to *last* of an author's log, for sending to a peer.
+        Return a lane's encoded entries *first* to *last*, for a peer.
 
-        The result stops at the log's advertised end, and at *bytes_max* unless it would be empty.
+        The result stops at the frontier, and at *bytes_max* unless it would be empty.
         """
         encoded: list[bytes] = []
         size = 0
@@ -144,7 +132,7 @@ class Serving:
         return encoded
 
     def header_at(self, author: NodeKey, lane: int, seq: int) -> SignedHeader | None:
-        """Return the signed header of the entry at position *seq* of an author's log, or None."""
+        """Return the signed header at *seq* of a lane, or None."""
         entry_id = self._id_at(author, lane, seq)
         return None if entry_id is None else self.signed_header(author, lane, entry_id)
 
@@ -158,7 +146,7 @@ class Serving:
         return author_log.witness(entry_id) if author_log is not None else None
 
     def entries_by_id(self, ids: Sequence[bytes], bytes_max: int) -> Sequence[bytes]:
-        """Return the stored log entries among *ids*, encoded, up to about *bytes_max* in total."""
+        """Return the stored entries among *ids*, encoded, up to about *bytes_max* in total."""
         encoded: list[bytes] = []
         size = 0
         for entry_id in ids:
@@ -184,7 +172,7 @@ class Serving:
 
     def chain_of(self, grant_id: bytes) -> tuple[bytes, ...]:
         """
-        Return the encoded delegation chain from the mesh's first entry to this grant.
+        Return the encoded grant chain from the genesis to this grant.
 
         Empty if any part of it is not stored.
         """
@@ -203,18 +191,13 @@ class Serving:
         return (self.entry_store.read(genesis).encode(), *reversed(chain))
 
     def pin_of(self, grant_id: bytes) -> tuple[bytes, ...]:
-        """
-        Return the encoded log entry in which an inviter recorded who used its invitation, if any.
-
-        A joining node signs its own membership grant, *grant_id*, with the invitation's key. The
-        inviter's record (a pin) tells that use apart from a later one by a thief.
-        """
+        """Return the encoded entry in which the inviter pinned the join of *grant_id*, if any."""
         pin_id = self.entry_store.ledger.join_keys.confirmation(grant_id)
         n = self.entry_store.table.number.get(pin_id) if pin_id is not None else None
         return () if n is None else (self.entry_store.read(n).encode(),)
 
     def heads_of(self, author: NodeKey) -> tuple[SignedHeader | None, SignedHeader | None]:
-        """Return the latest signed entry headers of an author's permission and data logs."""
+        """Return the signed headers of the heads of an author's two lanes."""
         authority, data = (
             self.header_at(author, lane, self.row(author, lane).seq)
             for lane in (LANE_AUTHORITY, LANE_DATA)
@@ -222,34 +205,20 @@ class Serving:
         return authority, data
 
     def end(self, author: NodeKey, lane: int) -> int | None:
-        """Return the final sequence number of a log that accepts no more entries, else None."""
+        """Return the seq at which a lane ended, or None."""
         return self.entry_store.ledger.end(author, lane)
 
     def holds(self, author: NodeKey, lane: int, seq: int, entry_id: bytes) -> bool:
-        """
-        Whether an author's log has this entry at position *seq*, on any branch of a fork.
-
-        Position 0 matches the mesh id, which precedes every log's first entry.
-        """
+        """Whether this entry is stored on any branch. Seq 0 matches the mesh id."""
         if seq == 0:
             return entry_id == self.mesh_id
         author_log = self.entry_store.ledger.lane(author, lane)
         return author_log is not None and author_log.holds(seq, entry_id)
 
     def awaits(self, row: FrontierRow) -> bool:
-        """
-        Whether this node must fetch the entry that a peer advertises as the latest of a log.
-
-        It must if that log has forked into conflicting versions, an authorized member has signed a
-        statement choosing this entry's branch, and the entry is not stored here.
-        """
+        """Whether a pin selects this head of a forked lane, but the entry is not stored yet."""
         return self.entry_store.ledger.awaits(row.author, row.lane, row.seq, row.head)
 
     def expect(self, ids: Sequence[bytes]) -> None:
-        """
-        Accept these requested log entries on arrival, even beyond their log's storage limit.
-
-        Only a limited number of an author's conflicting or unauthorized entries are stored. These
-        are exempt, because they are on the branch of a forked log that was chosen as valid.
-        """
+        """Accept these entries of a selected branch on arrival, even if their lane is full."""
         self.entry_store.expect(ids)

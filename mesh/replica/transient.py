@@ -26,12 +26,12 @@ _FORGOTTEN: Final = (NS_CONFIG, "_forgotten")
 
 
 def ephemeral_label(role: str) -> str:
-    """Return the label that marks an invitation ticket as being for a short-lived machine."""
+    """Return the label that marks a ticket as being for a short-lived machine."""
     return role.encode()[: LABEL_BYTES_MAX - len(_EPHEMERAL)].decode(errors="ignore") + _EPHEMERAL
 
 
 def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
-    """Whether the member joined with an invitation ticket for a short-lived (ephemeral) machine."""
+    """Whether the member joined with an ephemeral ticket."""
     tickets = (authority.parent for _, authority in replica.entry_store.ledger.grants_to(member))
     return any(
         ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
@@ -46,10 +46,9 @@ def forget_write(replica: Replica, member: NodeKey) -> Write:
 
 def forgotten(replica: Replica) -> dict[bytes, int]:
     """
-    Return the members that an administrator has marked as permanently gone (forgotten).
+    Return when each forgotten member was last marked as gone, in wall ms, by key.
 
-    Each member's key maps to the wall-clock time of its latest mark, in ms. The mark revokes
-    nothing.
+    The mark revokes nothing.
     """
     cell = replica.store.cell(replica.store.root, (*_FORGOTTEN, SET))
     forgotten_ms: dict[bytes, int] = {}
@@ -63,9 +62,7 @@ def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeK
     """
     Return the keys of the members that have not left the mesh.
 
-    Short-lived machines, and those that an administrator has marked as permanently gone, are left
-    out too. Exceptions are this node and the keys in *listed*, such as the peers that the caller
-    still knows.
+    Ephemeral and forgotten members are left out too, except this node and those in *listed*.
     """
     marks = forgotten(replica)
     return [

@@ -25,12 +25,7 @@ from mesh.replica.write.writer import Writer
 def adoptable_entries(
     entry_store: EntryStore, author: NodeKey, node: WorknodeId | None
 ) -> list[int]:
-    """
-    Return the numbers of an author's invalid log entries that can be made valid again.
-
-    They are in ascending order. If *node* is given, only entries that write that tree item are
-    returned.
-    """
+    """Return the numbers of *author*'s adoptable entries, ascending; only on *node* if given."""
     table, lane = entry_store.table, entry_store.ledger.lane(author, LANE_DATA)
     covered = entry_store.ledger.covered(author, LANE_DATA)
     if lane is None or covered is None:
@@ -48,11 +43,10 @@ def adoptable_entries(
 
 def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     """
-    Return a grant that lets this node restore writes lost when *author* was revoked, or None.
+    Return the authority under which this node can adopt entries of *author*, or None.
 
-    The grant must rank above one of the author's, meaning fewer delegations from the mesh's
-    founder. It must also be one from which the author's was delegated, or allow revocation on every
-    item that the author's covers.
+    It must have a lower rank than one of the author's grants, and either be its ancestor or allow
+    revocation on everything that it covers.
     """
     granted = [passes for _, passes in writer.entry_store.ledger.grants_to(author)]
     candidates = (
@@ -72,13 +66,11 @@ def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
 
 def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
     """
-    Sign a log entry that makes another member's invalid writes valid, as after a revocation.
-
-    Return the I/O actions (effects) and the id of the new entry.
+    Make another member's invalid entries valid. Return the effects and the adoption's id.
 
     Raises:
-        Denied: This node neither delegated the author's permissions, directly or through other
-            members, nor may revoke them. Nothing was changed.
+        Denied: This node neither delegated the author's grant nor may revoke it. Nothing was
+            changed.
     """
     writer.may_write(LANE_AUTHORITY)
     by = may_adopt(writer, request.author, now)

@@ -15,11 +15,7 @@ from mesh.replica.replica import Replica
 def issue(
     replica: Replica, request: IssueGrant | Revoke | Adopt | TakeIn, now: Now
 ) -> list[Effect]:
-    """
-    Carry out a request that changes permissions, such as issuing or revoking a grant.
-
-    The returned I/O actions end with the reply: an error, or the ids of the new log entries.
-    """
+    """Carry out an authority request. The last effect replies with an error or the new ids."""
     result: object = None
     try:
         match request:
@@ -38,13 +34,10 @@ def issue(
 
 def _store_signed(replica: Replica, request: TakeIn, now: Now) -> list[Effect]:
     """
-    Store and broadcast the log entries by which this node takes control of the mesh.
-
-    They were signed on this machine with the recovery key, an offline key that can replace the key
-    of the mesh's founder if that is lost or stolen.
+    Store and broadcast the entries that the recovery key signed here for a takeover.
 
     Raises:
-        Precondition: They do not continue that key's stored log. Nothing was changed.
+        Precondition: They do not continue that key's stored lane. Nothing was changed.
     """
     first = decode_entry(request.entries[0])
     # A conflicting entry would fork that key's log and invalidate both branches.

@@ -33,13 +33,13 @@ from mesh.replica.write.writer import Writer
 @frozen
 class RevocationPlan:
     """
-    What revoking one grant would record, and which writes it would invalidate.
+    The content and consequences of revoking one grant.
 
     Attributes:
-        rows: The revocation cutoff: the last log entries of each author that stay valid.
-        authors: The authors who lose the grant, starting with its recipient.
+        rows: The last valid entry of each author.
+        authors: The authors who lose the grant, starting with its audience.
         grants: The grant and all grants delegated from it.
-        lost: Numbers of the stored log entries that will become invalid.
+        lost: Local numbers of the stored entries that will become invalid.
     """
 
     grant: bytes
@@ -53,8 +53,8 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
     """
     Return the grants to revoke in order to remove the member *author* from the mesh.
 
-    If it joined with a single-use invitation, this is the invitation's own grant, because anyone
-    with the invitation could otherwise admit another node with it.
+    If it joined with a single-use ticket, this is the ticket's own grant, because anyone with the
+    ticket could otherwise admit another node with it.
     """
     grants = []
     for issued in entry_store.ledger.grants_held(author):
@@ -68,12 +68,7 @@ def membership_of(entry_store: EntryStore, author: NodeKey) -> list[bytes]:
 
 
 def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) -> list[bytes]:
-    """
-    Return the ids of the unrevoked grants that node *author* issued to one of its local agents.
-
-    A node delegates its permissions to each named agent (*session*) in a separate grant, so
-    revoking these stops only that agent from writing.
-    """
+    """Return the grants to revoke so that a named session of *author* can no longer write."""
     return [
         issued.id
         for issued in entry_store.ledger.grants_held(author)
@@ -87,7 +82,7 @@ def session_grants_of(entry_store: EntryStore, author: NodeKey, session: bytes) 
 
 def plan_revocation(entry_store: EntryStore, grant: bytes, since_ms: int | None) -> RevocationPlan:
     """
-    Plan a grant's revocation: each author's last valid log entry, and the writes lost.
+    Plan a grant's revocation: each author's last valid entry, and the writes lost.
 
     With *since_ms*, writes from that time on are invalidated too. Cost: O(delegated grants).
     """
@@ -132,10 +127,9 @@ def delegated_grants(entry_store: EntryStore, grant: bytes) -> Iterator[Authorit
 
 def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | None) -> Tip | None:
     """
-    Return the (sequence number, id) at which a revocation should cut off an author's log.
+    Return the (seq, id) at which a cut should end a lane, or None.
 
-    This is the last replicated entry that is older than the timestamp *before*, if that is given.
-    None if there is no such entry.
+    That is its last required entry; with *before*, the last older than that timestamp.
     """
     covered, log = entry_store.ledger.covered(author, lane), entry_store.ledger.lane(author, lane)
     if covered is None or log is None:
@@ -171,9 +165,8 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
     """
     Return the ids of grants that this node can revoke so that *member* loses *grant*.
 
-    This is *grant* itself if possible. An invitation is a grant to a temporary key, with which the
-    joining node signs its own membership grant. If this node cannot revoke the invitation, the
-    result is those of *member*'s grants issued under it that this node can revoke.
+    This is *grant* itself if possible. If it is a ticket's grant that this node cannot revoke, the
+    result is those of *member*'s grants under it that this node can.
     """
     if may_revoke(writer, grant, now):
         return [grant]
@@ -188,7 +181,7 @@ def revocable(writer: Writer, grant: bytes, member: NodeKey | None, now: Now) ->
 
 def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tuple[bytes, ...]]:
     """
-    Sign a revocation for each requested grant. Return the I/O actions and the revocations' ids.
+    Sign a revocation for each requested grant. Return the effects and the revocations' ids.
 
     Raises:
         Denied: This node cannot revoke one of the grants. Nothing was changed.

@@ -36,14 +36,13 @@ from mesh.replica.state.entry_store import EntryStore
 @frozen
 class Takeover:
     """
-    The plan for taking control of a mesh with its recovery key, and the consequences.
+    What the recovery key will sign, and the consequences.
 
     Attributes:
-        rows: For each key of the mesh's founder, its last log entries that stay valid. Empty if
-            an earlier takeover has retired those keys.
+        rows: The last valid entries of each founder key. Empty if an earlier takeover retired them.
         leaders: The grants of nodes that took over the mesh earlier, which will be revoked.
         out: Keys that lose all permissions.
-        lost: Numbers of the stored log entries that will become invalid.
+        lost: Numbers of the stored entries that will become invalid.
     """
 
     rows: tuple[PinRow, ...]
@@ -55,12 +54,7 @@ class Takeover:
 def plan_takeover(
     entry_store: EntryStore, key: bytes, own_key: NodeKey, since_ms: int | None
 ) -> Takeover:
-    """
-    Compute who loses access, and which writes become invalid, if this node takes over.
-
-    A takeover uses the mesh's offline recovery key *key* to replace the node with all permissions:
-    the founder, or a node that took over earlier.
-    """
+    """Plan to replace the founder, or a node that took over earlier, with the recovery *key*."""
     ledger = entry_store.ledger
     if ledger.rotation is not None:
         recovery_grants = (
@@ -97,11 +91,7 @@ def plan_takeover(
 
 
 def _grants_after(entry_store: EntryStore, rows: Iterable[PinRow]) -> Iterable[AuthorityEntry]:
-    """
-    Yield the grants that each author issued after its last still valid log entry (*rows*).
-
-    Grants delegated from those are included.
-    """
+    """Yield the grants that authors issued after their cutoffs *rows*, and their descendants."""
     for row in rows:
         log = entry_store.ledger.lane(row.author, LANE_AUTHORITY)
         last = row.auth[0] if row.auth is not None else 0
@@ -119,7 +109,7 @@ def sign_takeover(
     now: Now,
 ) -> tuple[bytes, ...]:
     """
-    Return the log entries, signed by the recovery key, that give this node control of the mesh.
+    Return the entries, signed by the recovery key, that give this node control of the mesh.
 
     The first takeover of a mesh retires its founder's key. A later one instead revokes the nodes
     that took over before. Both then grant this node all permissions.

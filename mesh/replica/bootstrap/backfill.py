@@ -41,22 +41,13 @@ _NUMBER_BYTES: Final = 8
 
 
 def backfill_record(sender_key: NodeKey, after: int) -> PutMeta:
-    """
-    Return the database record from which a new member resumes downloading the log history.
-
-    It has the key of the peer that sends the log, and the number of the last entry received
-    (*after*).
-    """
+    """Return the record that marks the log after entry *after* as still due from the sender."""
     return PutMeta(META_BACKFILL, sender_key + after.to_bytes(_NUMBER_BYTES, "big"))
 
 
 @define
 class Backfill:
-    """
-    Downloads the log history for a new member that started from a peer's state snapshot.
-
-    It is idle on a node that has the whole log.
-    """
+    """Downloads the log of a new member that started from a snapshot. Otherwise idle."""
 
     replica: Replica
     encode: Callable[[RangeRequest], bytes]
@@ -87,7 +78,7 @@ class Backfill:
         return cls(replica, encode, reach, sender, after, deadline=0 if sender else None)
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
-        """Note a new peer connection; resume the log download if that peer sent the snapshot."""
+        """Note a new link; resume the log download if that peer sent the snapshot."""
         if not self.sender_key:
             return []
         if not peer.features & FEATURE_STATES:

@@ -43,16 +43,12 @@ BACKFILL_TIMEOUT_MS: Final = 30_000
 
 @frozen
 class BootstrapRequest:
-    """A new member's request for the next part of a peer's complete log and state snapshot."""
+    """A request for the next part."""
 
 
 @frozen
 class RangeRequest:
-    """
-    A new member's request for the next part of a peer's log entries in (*after*, *until*].
-
-    If *until* is 0, it requests the next part of the peer's state snapshot instead.
-    """
+    """A request for the next part of the log in (*after*, *until*], or of the state if 0."""
 
     after: int
     until: int
@@ -60,30 +56,26 @@ class RangeRequest:
 
 @frozen
 class BootstrapData:
-    """
-    One part of the snapshot or log that a peer streams to a new member.
-
-    *done*, with no data, means that the stream has ended or the request was declined.
-    """
+    """The next part of the stream. *done*, with no data, marks the end or a refusal."""
 
     data: bytes
     done: bool
 
 
 def read_bootstrap_request(fields: tuple[Value, ...]) -> BootstrapRequest:
-    """Decode a new member's request for the whole log and state. Raises FormError if malformed."""
+    """Decode a `BootstrapRequest`. Raises FormError."""
     record(fields, 0, "borrow")
     return BootstrapRequest()
 
 
 def read_range_request(fields: tuple[Value, ...]) -> RangeRequest:
-    """Decode a request for a log range or the state snapshot. Raises FormError if malformed."""
+    """Decode a `RangeRequest`. Raises FormError."""
     after, until = record(fields, 2, "borrow part")
     return RangeRequest(unsigned(after, "after"), unsigned(until, "until"))
 
 
 def read_bootstrap_data(fields: tuple[Value, ...]) -> BootstrapData:
-    """Decode a message with part of a peer's snapshot or log. Raises FormError if malformed."""
+    """Decode a `BootstrapData`. Raises FormError."""
     data, done = record(fields, 2, "lent")
     if type(done) is not bool:
         raise FormError(f"a bootstrap message's `done` must be a boolean, got {done!r:.80}")
@@ -92,7 +84,7 @@ def read_bootstrap_data(fields: tuple[Value, ...]) -> BootstrapData:
 
 @define
 class BootstrapSender:
-    """Streams this node's state snapshot and log to new members that request them."""
+    """Streams this node's snapshot and log to new members that request them."""
 
     replica: Replica
     reader: LogReader
@@ -120,11 +112,7 @@ class BootstrapSender:
         self.peers.pop(link, None)
 
     def backfilling_members(self, now: Now) -> frozenset[NodeKey]:
-        """
-        Return the new members that are still downloading the log history from this node.
-
-        Their version vectors already include those entries, although they cannot serve them yet.
-        """
+        """Return the members that report a full frontier but are still backfilling the log."""
         since_ms = now.mono_ms - BACKFILL_TIMEOUT_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
 

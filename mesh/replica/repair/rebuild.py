@@ -41,15 +41,15 @@ _SENT_BYTES_MAX: Final = 64
 @frozen
 class SalvagedHome:
     """
-    Everything that could be read from a damaged or outdated data directory (home).
+    Everything that could be read from a damaged or outdated home.
 
     Attributes:
-        mesh_id: The hash of the mesh's first log entry.
-        entries: The log entries in order, each verified by its hash and signature.
+        mesh_id: The hash of the genesis.
+        entries: The entries in order, each verified by its hash and signature.
         meta: Metadata values.
-        pending: Buffered local writes that are not in the log yet.
+        pending: The buffered writes.
         peers: The stored records of known peers.
-        proofs: Proofs that a log has forked, each with that log's author and type.
+        proofs: Fork proofs, each with its author and lane.
         unreadable: The number of unreadable records.
         is_damaged: Whether anything may be missing. Otherwise the data is intact but outdated.
     """
@@ -66,7 +66,7 @@ class SalvagedHome:
 
 @frozen
 class RebuildResult:
-    """The records to write into a repaired node's new database, with counts to show the user."""
+    """The records of the new home, with a summary."""
 
     records: tuple[Record, ...]
     entries: int
@@ -79,7 +79,7 @@ class RebuildResult:
 
 @define
 class PlacedLog:
-    """Sorts salvaged log entries into those that extend a log without a gap, and the rest."""
+    """Sorts salvaged entries into those that extend a log without a gap, and the rest."""
 
     ledger: Ledger
     placed: list[Entry] = field(factory=list)
@@ -105,18 +105,17 @@ def rebuild(
     salvaged: SalvagedHome, *, author: NodeKey, mode: bytes, is_signed: Callable[[Entry], bool]
 ) -> RebuildResult:
     """
-    Build the records of a repaired database from what was salvaged of a node's old one.
+    Return the records of a new home.
 
     Args:
-        salvaged: The readable contents of the old data directory.
-        author: The node's key.
-        mode: Which peers must report their copy of this node's log before it writes again:
-            `WAIT_FOR_ALL` or `WAIT_FOR_ONE`.
-        is_signed: Verifies the signature of a log entry that an earlier repair set aside.
+        salvaged: The readable contents of the old home.
+        author: The home's key.
+        mode: Which peers must report before the node writes again: `WAIT_FOR_ALL` or
+            `WAIT_FOR_ONE`.
+        is_signed: Verifies the signature of an entry that an earlier repair set aside.
 
     Raises:
-        StorageError: The node's own entries that must be set aside, to be appended again later,
-            exceed `SET_ASIDE_BYTES_MAX`.
+        StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
     """
     sent = sent_heights(salvaged)
     unsent: list[Entry] = []
@@ -159,10 +158,9 @@ def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog
 
 def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> list[Entry]:
     """
-    Return this node's unsent writes from the first whose grant a database corruption destroyed.
+    Return own unsent data entries, starting at the first whose grant was lost.
 
-    Each log entry cites the grant that permits it. Without that grant these entries could never
-    become valid, but they can be signed again under another one.
+    They could never become valid as they are, but can be re-signed under another grant.
     """
     own = [e for e in log.placed if e.header.author == author and e.header.lane == LANE_DATA]
     lost = [
@@ -198,10 +196,9 @@ def earlier_set_aside(
     key: str = META_SET_ASIDE,
 ) -> tuple[list[Entry], int]:
     """
-    Return the log entries that an interrupted database repair saved but did not append again.
+    Return the entries set aside by an unfinished earlier repair, and the unreadable count.
 
-    Also return the updated count of unreadable database records: if the saved list cannot be
-    decoded, it counts as one more, and no entries are returned.
+    If the saved list cannot be decoded, it counts as one more, and no entries are returned.
     """
     try:
         entries = decode_set_aside(salvaged.meta.get(key, encode_set_aside(())))
@@ -212,11 +209,7 @@ def earlier_set_aside(
 
 
 def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
-    """
-    Return the highest sequence numbers that this node may have sent to peers, or None if unknown.
-
-    There is one for each of its two logs: that of permission changes, and that of item writes.
-    """
+    """Return the highest seq of each own lane that may have been sent to peers; None if unknown."""
     data = salvaged.meta.get("sent")
     if data is None:
         # These positions are persisted before the first entry is sent.
@@ -232,12 +225,7 @@ def sent_heights(salvaged: SalvagedHome) -> tuple[int, int] | None:
 
 
 def may_be_replicated(entry: Entry, sent: Sequence[int] | None) -> bool:
-    """
-    Whether one of this node's log entries may already have been sent to a peer.
-
-    *sent* has the highest sequence number sent from each of this node's logs, or is None if that is
-    unknown.
-    """
+    """Whether a peer may have this own entry, given the result *sent* of `sent_heights`."""
     # If the sent positions are unreadable, assume that all was sent. The genesis defines the mesh.
     if sent is None or entry.header.kind == KIND_GENESIS:
         return True

@@ -63,7 +63,7 @@ META_RESTORED: Final = "restored"
 #: its oldest keys.
 FORMER_KEYS_MAX: Final = 64
 SET_ASIDE_BYTES_MAX: Final = 64 * 1024 * 1024
-#: Operations whose last field lists the earlier operations (dots) that they remove.
+#: Operations whose last field lists the dots that they remove.
 _REMOVING_OPS: Final = frozenset({OP_MULTI_VALUE, OP_ADD, OP_REMOVE})
 #: Metadata that is deleted when recovery ends.
 _RECOVERY_META_KEYS: Final = (META_RECOVER, META_SET_ASIDE, META_BLOCKED, META_RESTORED)
@@ -88,10 +88,9 @@ def member_name(author: NodeKey, label: str) -> str:
 @define
 class Recovery:
     """
-    Tracks a node that downloads its own log from peers after a backup restore or a repair.
+    Tracks a restored or repaired node while it downloads its own log. Otherwise idle.
 
-    Its local copy may be incomplete, so writes stay blocked until then: they could reuse a sequence
-    number and fork the log. Idle on a healthy node.
+    Writes stay blocked until then: they could reuse a seq and fork the log.
     """
 
     entry_store: EntryStore
@@ -110,7 +109,7 @@ class Recovery:
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, author: NodeKey) -> Recovery:
-        """Load whether this node must still download its own log after a restore or repair."""
+        """Restore the recovery state from storage."""
         set_aside = read_set_aside(reader, META_SET_ASIDE)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         has_no_peers = not reader.peers() and reader.meta("sent") is None
@@ -124,11 +123,7 @@ class Recovery:
         return bool(self.mode)
 
     def note(self, peer: NodeKey, heads: Sequence[SignedHeader | None]) -> bool:
-        """
-        Record the latest entries (heads) that a peer has of the logs that this node wrote.
-
-        Return False if one differs from the local entry at the same position.
-        """
+        """Record a peer's heads of this node's lanes. Return False if one differs from ours."""
         self.reported_heads[peer] = tuple(heads)
         return not any(head and self._conflicts(head) for head in heads)
 
@@ -164,12 +159,7 @@ class Recovery:
         ]
 
     def is_over(self) -> bool:
-        """
-        Whether this node, restored from a backup or repaired, may write to its log again.
-
-        Enough peers must have reported the latest entry that they have of that log, and this node
-        must have downloaded all those entries.
-        """
+        """Whether enough peers have reported, and all own entries that they have are stored."""
         if self.is_original_running():
             return False
         if self.mode == WAIT_FOR_NOBODY:
@@ -182,21 +172,12 @@ class Recovery:
         return self.has_all_reported()
 
     def has_all_reported(self) -> bool:
-        """
-        Whether this node has downloaded all of its own log entries that peers say they have.
-
-        A backup restore or database repair may have lost them locally. Only the peers that have
-        reported so far are considered.
-        """
+        """Whether every own entry that peers have reported so far is stored locally again."""
         heads = (head for stated in self.reported_heads.values() for head in stated if head)
         return all(map(self._holds, heads))
 
     def explain(self, names: Sequence[str]) -> str:
-        """
-        Return the message that explains why a restored or repaired node cannot write yet.
-
-        *names* are the members that have not yet reported how much of its log they have.
-        """
+        """Explain why writes are blocked. *names* are the members that have not reported."""
         if self.is_original_running():
             return ORIGINAL_RUNNING
         if names:
@@ -210,14 +191,11 @@ class Recovery:
         self, signer: Signer, mesh_id: bytes, body_of: Callable[[Entry], bytes]
     ) -> tuple[list[Effect], list[Entry]]:
         """
-        Append a repaired node's unsent entries to its log, now that peers have returned the rest.
-
-        The database repair kept these entries out of the log, to avoid a conflict with the peers'
-        copy. Return the I/O actions (effects) that commit them at once, and the appended entries.
+        Append the set-aside entries and end recovery in one commit. Also return the new entries.
 
         Args:
             signer: This node's key.
-            mesh_id: The mesh's id, which serves as the predecessor of a log's first entry.
+            mesh_id: The predecessor of a lane's first entry.
             body_of: Returns the part of an entry that the recovered log does not already contain.
         """
         records: list[Record] = []
@@ -237,12 +215,7 @@ class Recovery:
 
 @define
 class _Resigner:
-    """
-    Prepares a node's unsent log entries for appending again after a database repair.
-
-    The node has meanwhile downloaded its log from peers. An entry whose sequence number and
-    predecessor hash no longer continue that log is signed again with new ones.
-    """
+    """Appends set-aside entries, signing again those whose seq and prev no longer fit the lane."""
 
     entry_store: EntryStore
     signer: Signer
@@ -299,11 +272,11 @@ class _Resigner:
 
     def _grant_to_cite(self, entry: Entry, hlc: int | None = None) -> bytes:
         """
-        Choose the grant (permission) to cite in an unsent entry that a repair appends again.
+        Choose the grant to cite in a set-aside entry.
 
-        This is the entry's original grant if that is still stored, and valid at the timestamp
-        *hlc*. Otherwise it is one of this node's grants that permits the entry's operations or,
-        failing that, its first usable one.
+        This is its original grant if that is still stored and valid at *hlc*. Otherwise it is one
+        of this node's grants that permits the entry's operations or, failing that, its first usable
+        one.
         """
         old = entry.header
         leaf = self._ids.get(old.leaf, old.leaf)
@@ -333,11 +306,7 @@ class _Resigner:
         return authority is not None and authority.nbf_ms <= milliseconds(hlc) < authority.exp_ms
 
     def _renumbered(self, data: Data, *, age: int, first: int, old: int, new: int) -> bytes:
-        """
-        Re-encode an entry's operations for its move from log position *old* to *new*.
-
-        References to other operations, and relative timestamps, are adjusted to keep their meaning.
-        """
+        """Encode an entry's operations moved from seq *old* to *new*, adjusting dots and ages."""
 
         def shift_dot(dot: Value) -> Value:
             r, index = cast("tuple[int, int]", dot)
@@ -378,7 +347,7 @@ def _origin(create: Create) -> Origin:
 
 
 def former_keys(data: bytes | None) -> frozenset[NodeKey]:
-    """Decode the stored list of public keys that this node used before its current one."""
+    """Decode the value of `META_FORMER_KEYS`."""
     data = data or b""
     return frozenset(
         NodeKey(data[at : at + PUBLIC_BYTES]) for at in range(0, len(data), PUBLIC_BYTES)
@@ -391,24 +360,16 @@ def add_former_key(data: bytes | None, key: NodeKey) -> bytes:
 
 
 def encode_set_aside(entries: Sequence[Entry]) -> bytes:
-    """
-    Encode this node's own log entries for safekeeping in the database's metadata table.
-
-    A database repair or a change of signing key takes out of the log the entries that may conflict
-    with the peers' copy. They are written again once the node has synced.
-    """
+    """Encode the value of `META_SET_ASIDE`."""
     return encode(tuple(entry.encode() for entry in entries))
 
 
 def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
     """
-    Read this node's log entries that wait under the metadata name *key* to be written again.
-
-    A database repair or a change of signing key took them out of the log until the node has synced,
-    because they might conflict with the peers' copy.
+    Return the entries set aside under *key*.
 
     Raises:
-        StorageError: They cannot be decoded.
+        StorageError: They cannot be read.
     """
     data = reader.meta(key)
     try:
@@ -418,11 +379,7 @@ def read_set_aside(reader: LogReader, key: str) -> tuple[Entry, ...]:
 
 
 def set_aside_error(error: Exception) -> StorageError:
-    """
-    Return the error for a corrupt saved list of log entries that wait to be written again.
-
-    A database repair or a change of signing key saves that list in the metadata table.
-    """
+    """Return the error for damaged data left by a repair or a key change."""
     return StorageError(
         f"the entries that the repair set aside cannot be read: {error}",
         hint="the log is damaged; run `mesh doctor`",
@@ -430,11 +387,7 @@ def set_aside_error(error: Exception) -> StorageError:
 
 
 def decode_set_aside(data: bytes) -> tuple[Entry, ...]:
-    """
-    Decode the node's own log entries that a database repair saved for appending after a sync.
-
-    Raises CodecError or CapabilityError if they are malformed.
-    """
+    """Decode the value of `META_SET_ASIDE`. Raises CodecError or CapabilityError if damaged."""
     encoded_entries = decode(data, size_max=len(data))
     items = encoded_entries if isinstance(encoded_entries, tuple) else ()
     return tuple(decode_entry(item) for item in items if isinstance(item, bytes))

@@ -4,14 +4,14 @@ Reissue: rewrites the stranded work of a retired key under the node's new key.
 A home that ran twice, or whose clock ran ahead, gets a new key (`mesh.node.rekey`). The old key's
 data entries are set aside, and those that the mesh has come back from peers. Once this node has
 synced with every member, any that are still missing or invalid are stranded, and their operations
-are appended to the new key's log. Loose operations keep their original time unless it is in the
-future. Strict operations have only their entry's timestamp, so they get the current time.
+are appended to the new key's log. Operations on fields (`LOOSE`) keep their original time unless it
+is in the future. Other operations have only their entry's timestamp, so they get the current time.
 
 The work is done in steps, so that links and interfaces are not blocked for long. Each step is one
 commit that also records the progress.
 
-Worknodes keep their ids, which name the old key. Creating one with another author's key requires
-WRITE on its parent.
+Items keep their ids, which name the old key. Creating one with another author's key requires WRITE
+on its parent.
 """
 
 from __future__ import annotations
@@ -64,12 +64,7 @@ _DIGEST_BYTES: Final = 16
 
 @define
 class Reissue:
-    """
-    After a node gets a new signing key, copies unreplicated writes into the new key's log.
-
-    Each key has its own log. The previous key's entries are copied if they never reached other
-    members or became invalid. Idle if there are none.
-    """
+    """Tracks the entries still to be reissued after a key change. Idle if there are none."""
 
     entry_store: EntryStore
     writer: Writer
@@ -97,12 +92,7 @@ class Reissue:
 
     @classmethod
     def load(cls, reader: LogReader, entry_store: EntryStore, writer: Writer) -> Reissue:
-        """
-        Load the state of copying this node's writes from its previous signing key to its new one.
-
-        That is the log entries that may need copying, and the progress. Raises StorageError if they
-        are unreadable.
-        """
+        """Restore the state left by a key change. Raises StorageError if it is unreadable."""
         entries = read_set_aside(reader, META_STRANDED)
         former = former_keys(reader.meta(META_FORMER_KEYS))
         reissue = cls(
@@ -133,13 +123,7 @@ class Reissue:
         return [member for member in members if member not in own and member not in self.synced]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:
-        """
-        Whether this node can start signing again the writes made with its previous signing key.
-
-        Only writes that other members never received or consider invalid are signed again, so it
-        must first sync with enough members to know which those are. *equal* are the peers that are
-        in sync now.
-        """
+        """Whether enough members are in sync (*equal*) to determine which entries are stranded."""
         # Writing while blocked would fork the log.
         if self.writer.write_barrier() or not self.writer.session_grants.candidates(b"", now):
             return False
@@ -152,10 +136,9 @@ class Reissue:
 
     def run(self, now: Now) -> list[Effect]:
         """
-        Copy the next batch of writes from this node's previous signing key to its new key's log.
+        Reissue the next stranded entries and record the progress, in one commit.
 
-        The entries come from a list saved when the key was replaced. Those that turned out to be
-        replicated and valid are skipped. The progress is stored in the same commit.
+        Those that turned out to be replicated and valid are skipped.
         """
         assert self.writer.group is None, "the open write batch was signed first"
         effects: list[Effect] = []
@@ -193,12 +176,7 @@ class Reissue:
         self.runs.append((at, seq, 1))
 
     def _restore_rewriter(self) -> _Rewriter:
-        """
-        Create the object that copies entries from this node's previous signing key to its new one.
-
-        It is told which entries were copied before a restart, so that it can update references to
-        them.
-        """
+        """Return the rewriter, with its state from before a restart."""
         if self.is_in_doubt:
             for at, seq in already_reissued(self.row_filter, self.writer.author, self.entries):
                 self._record_run(at, seq)
@@ -216,17 +194,16 @@ class Reissue:
 
 
 def reissue_order(entries: Iterable[Entry]) -> tuple[Entry, ...]:
-    """Sort the entries of a node's previous signing keys for re-signing: by key, then position."""
+    """Sort entries for reissue: by key, then position."""
     return tuple(sorted(entries, key=lambda e: (e.header.author, e.header.seq, e.id)))
 
 
 def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, int]]]:
     """
-    Decode how far a node has got in re-signing its log entries after a change of signing key.
+    Decode `META_REISSUED`. Raises CodecError if it is damaged.
 
-    Return the number of entries done, the number of operations skipped because they could not be
-    parsed, and the copied ranges as (index, new sequence number, count). Raises CodecError if the
-    data is damaged.
+    Return the number of entries done, the number of operations skipped as unparseable, and the
+    reissued runs as (index, new seq, count).
     """
     if not data:
         return 0, 0, []
@@ -239,10 +216,9 @@ def decode_progress(data: bytes | None) -> tuple[int, int, list[tuple[int, int, 
 @define
 class _Rewriter:
     """
-    Copies writes from the log of this node's previous signing key to that of its new key.
+    Turns entries of the old key into entries of the new one.
 
-    Each key has its own log, so writes that did not replicate under the previous key must be signed
-    again. All parseable operations of an entry are copied, except known duplicates.
+    All parseable operations of an entry are copied, except known duplicates.
     """
 
     entry_store: EntryStore
@@ -270,11 +246,7 @@ class _Rewriter:
                     self._names.setdefault(session_id(authority.grant.label), authority.grant.label)
 
     def remember(self, entry: Entry, n: int) -> None:
-        """
-        Record that *entry*, signed with this node's previous key, was copied as entry number *n*.
-
-        References to its operations are then redirected to the copy.
-        """
+        """Record that *entry* was reissued as entry *n*, to redirect dots to the copy."""
         data = self.entry_store.data_of(entry)
         for new_index, (index, _) in enumerate(
             self.row_filter.remaining(entry, data) if data else ()
@@ -282,12 +254,7 @@ class _Rewriter:
             self._new_dots[entry.id, index] = dot(n, new_index)
 
     def write(self, entry: Entry, now: Now) -> tuple[int, list[Effect]]:
-        """
-        Copy a log entry signed with this node's previous key into the log of its new signing key.
-
-        Return the copy's sequence number (0 if nothing was written), and the I/O actions (effects)
-        that store it.
-        """
+        """Reissue one entry. Return the new seq (0 if nothing was written) and the effects."""
         data = self.entry_store.data_of(entry)
         if data is None:
             self.lost += 1
@@ -315,11 +282,10 @@ class _Rewriter:
 
     def _open(self, draft: Sequence[Op], data: Data, size: int, now: Now) -> list[Effect]:
         """
-        Start the log entry that will repeat operations signed with this node's previous key.
+        Open a group for one entry's operations, under a grant that permits them all.
 
-        The entry cites a grant of the new signing key that permits them all. If there is none, it
-        cites the first valid grant, and the operations that this does not permit are rejected
-        individually.
+        If there is none, it cites the first valid grant, and the operations that this does not
+        permit are rejected individually.
         """
         fresh = {
             op.node: Origin(op.payload.parent, op.payload.key_class, op.payload.key)
@@ -357,13 +323,7 @@ class _Rewriter:
         data: Data,
         cite: Callable[[Sequence[Dot]], tuple[WireDot, ...]],
     ) -> tuple[WireDot, ...]:
-        """
-        Update an operation's references to other operations (*dots*) when it is copied.
-
-        After a change of signing key, a node copies its unreplicated log entries to the new key's
-        log, which changes their ids. A reference to a copied operation is redirected to the copy;
-        one to an entry that is neither copied nor stored is dropped.
-        """
+        """Redirect *dots* to the reissued entries, dropping those neither reissued nor stored."""
         translated: set[Dot] = set()
         for r, index in dots:
             entry_id = self._entry_at(r, entry, data)
@@ -388,13 +348,12 @@ def already_reissued(
     row_filter: SealedRowFilter, author: NodeKey, entries: Sequence[Entry]
 ) -> list[tuple[int, int]]:
     """
-    Find which *entries* of a node's previous signing key were already copied to its new key's log.
+    Find which *entries* were already reissued under the new key *author*.
 
-    *author* is the new key. Return ascending pairs of (index in *entries*, sequence number of the
-    copy). After a restore or repair, the saved progress can be older than the log that peers
-    return, and trusting it would copy entries twice. Copies are therefore recognized in the log:
-    there is one per original, in order, with the same operations and the same timestamps of field
-    writes.
+    Return ascending pairs of (index in *entries*, seq of the copy). After a restore or repair, the
+    saved progress can be older than the log that peers return, and trusting it would copy entries
+    twice. Copies are therefore recognized in the log: there is one per original, in order, with the
+    same operations and the same timestamps of field writes.
 
     Cost: O(log of *author* + entries), each read once.
     """
@@ -428,12 +387,7 @@ def already_reissued(
 
 
 def _fingerprint(data: Data, operations: Sequence[Op]) -> bytes:
-    """
-    Hash a log entry's operations, to recognize a copy of them that was signed with another key.
-
-    A node makes such copies of its unreplicated entries when its signing key is replaced.
-    Timestamps and references to other operations are left out, because they may differ.
-    """
+    """Hash an entry's operations without timestamps and dots, which a reissue may change."""
     ops = [evolve(op, age=0, cites=(), payload=_payload_without_dots(op)) for op in operations]
     body = encode_data(build_data(ops, session=data.session))
     return hashlib.blake2b(body, digest_size=_DIGEST_BYTES).digest()
@@ -448,10 +402,5 @@ def _payload_without_dots(op: Op) -> Payload:
 
 
 def _stamps(entry: Entry, operations: Sequence[Op]) -> list[int]:
-    """
-    Return the timestamps of a log entry's field writes, to match it with a copy of it.
-
-    A node that changes its signing key copies unreplicated entries to its new log, keeping these
-    timestamps.
-    """
+    """Return the timestamps of an entry's field writes, which a reissue preserves."""
     return [entry.header.hlc - op.age for op in operations if op.code not in STRICT]

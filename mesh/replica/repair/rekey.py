@@ -1,7 +1,7 @@
 """
 Key change: turns the readable remains of a home into the records of one with a new key.
 
-Other authors' entries are kept. So is the sent part of the old key's authority log, because grant
+Other authors' entries are kept. So is the sent part of the old key's authority lane, because grant
 chains may pass through it. The old key's data entries are set aside for
 `mesh.replica.repair.reissue`, since it is not yet known which of them peers have.
 
@@ -70,10 +70,10 @@ _PROOF_BYTES_MAX: Final = 2048
 @frozen
 class RetiredKeyData:
     """
-    The data that a node carries over when its signing key is replaced, as after a log fork.
+    The contents of a home whose key is retired.
 
-    `placed` are the log entries kept as they are. `stranded` are the previous key's writes that
-    peers may lack or reject, in which case they are later signed again with the new key.
+    `placed` are the entries kept as they are. `stranded` are the old key's writes that peers may
+    lack or reject, in which case they are reissued.
     """
 
     salvaged: SalvagedHome
@@ -93,14 +93,13 @@ class RetiredKeyData:
         is_signed: Callable[[Entry], bool],
     ) -> RetiredKeyData:
         """
-        Sort a node's log entries in preparation for replacing its signing key.
+        Divide the old home's contents into entries to keep and entries to set aside.
 
-        Other members' entries are kept, as are grants that it has sent. Its own writes are saved
-        for signing with the new key: all of them, or only the future-dated ones if a wrong clock
-        was the only fault.
+        Other members' entries are kept, as are grants that this node has sent. Its own writes are
+        set aside: all of them, or only the future-dated ones if a wrong clock was the only fault.
 
         Args:
-            salvaged: The readable contents of the old data directory.
+            salvaged: The readable contents of the old home.
             old: The key being replaced. It forks its log to cancel any future-dated entries.
             wall_ms: The current time. The clock must have been corrected.
             is_signed: Verifies the signature of an entry that an interrupted repair saved.
@@ -145,18 +144,15 @@ class RetiredKeyData:
         self, author: NodeKey, metas: Mapping[str, bytes], mode: bytes
     ) -> tuple[Record, ...]:
         """
-        Return the initial database records of a node whose signing key is being replaced.
-
-        They include the previous key's writes, saved so that those that peers lack or reject can be
-        signed again with the new key.
+        Return the records of the new home.
 
         Args:
             author: The new key.
-            metas: The metadata that a newly joined member starts with.
-            mode: Which peers to sync with before those writes are signed again.
+            metas: The metadata of a new member's home.
+            mode: Which peers to wait for before reissuing.
 
         Raises:
-            StorageError: The saved writes exceed `SET_ASIDE_BYTES_MAX`.
+            StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
         """
         set_aside = encode_set_aside(self.stranded)
         if len(set_aside) > SET_ASIDE_BYTES_MAX:
@@ -177,12 +173,7 @@ class RetiredKeyData:
 
 
 def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
-    """
-    Return the ids of log entries already dealt with by an unfinished change of signing key.
-
-    Each was either copied to the new key's log or found to need no copy, and must not be copied
-    again.
-    """
+    """Return the ids of the entries that an unfinished reissue has copied or skipped."""
     try:
         entries = reissue_order(
             decode_set_aside(salvaged.meta.get(META_STRANDED, encode_set_aside(())))
@@ -194,7 +185,7 @@ def _reissued_ids(salvaged: SalvagedHome) -> set[bytes]:
 
 
 def _first_future_entry(own: Iterable[Entry], wall_ms: int) -> Entry | None:
-    """Return the first log entry dated later than *wall_ms* plus the allowed clock skew, if any."""
+    """Return the first entry dated later than *wall_ms* plus the allowed clock skew, if any."""
     ahead = [e for e in own if e.header.hlc > pack(wall_ms + SKEW_MS_MAX, 0)]
     return min(ahead, key=lambda entry: entry.header.seq, default=None)
 
@@ -223,11 +214,10 @@ def _proof_headers(row: tuple[NodeKey, int, bytes]) -> tuple[SignedHeader, Signe
 
 def _closing_proof(ahead: Entry, old: Signer, mesh_id: bytes) -> bytes:
     """
-    Cancel the entries that a node signed while its clock ran ahead, by forking its own log.
+    Return the fork proof with which the key *old* ends its lane before the entry *ahead*.
 
-    *old*, the signing key being retired, signs a second header for the position of *ahead*, the
-    first such entry. Return both headers, encoded. Peers treat a log as invalid from a proven fork
-    onwards, so they never apply those entries.
+    A lane is invalid from a proven fork onwards, so peers never apply the entries that were signed
+    while the clock ran ahead.
     """
     header = ahead.header
     other = make_entry(

@@ -40,44 +40,37 @@ META_STRANDED_ROWS: Final = "stranded_rows"
 
 
 def parsed_operations(data: Data) -> list[tuple[int, Op]]:
-    """Return the operations of a log entry that this version can parse, each with its index."""
+    """Return the operations of an entry that this version can parse, each with its index."""
     return [(i, op) for i in range(len(data.ops)) if (op := parse_op(data, i)) is not None]
 
 
 @define
 class SealedRowFilter:
     """
-    Keeps writes from being applied twice when a node's signing key is replaced.
+    Omits from a reissue the buffered writes that the old key's log already contains.
 
-    Writes that were saved locally but not yet logged are carried over to the new key's log. In a
-    restored copy of a node, the previous key's log may contain them already; those are left out.
+    It may contain them if the home is a restored copy.
     """
 
     entry_store: EntryStore
     ids: frozenset[bytes] = frozenset()
     old_until: int = 0
-    #: Log entries before this timestamp cannot contain any of the rows.
+    #: Entries before this timestamp cannot contain any of the rows.
     oldest: int = 0
     _sealed: dict[bytes, SealedWrites] = field(factory=dict)
 
     @classmethod
     def load(cls, entry_store: EntryStore, marker: bytes | None) -> Self:
-        """
-        Load the filter that keeps a change of signing key from logging the same write twice.
-
-        *marker* lists the entries built from writes that were still waiting to enter the log when
-        the key changed. Only those are checked against the previous key's log.
-        """
+        """Load the filter for the entries that *marker*, from `encode_row_marker`, names."""
         ids, until, oldest = _decode_marker(marker)
         return cls(entry_store, frozenset(ids), until, oldest)
 
     def remaining(self, entry: Entry, data: Data) -> list[tuple[int, Op]]:
         """
-        Return the (index, operation) pairs of *entry* to copy to the log of a new signing key.
+        Return the (index, operation) pairs of *entry* to reissue.
 
-        *entry* was signed with this node's previous key. Unparseable operations are omitted. So are
-        writes that seemed unlogged when the key changed, but that the previous key's log turns out
-        to contain.
+        Unparseable operations are omitted, and so are rows that the old key's log turns out to
+        contain.
         """
         operations = parsed_operations(data)
         if entry.id not in self.ids:
@@ -92,7 +85,7 @@ class SealedRowFilter:
 
     def _log_of(self, author: NodeKey) -> SealedWrites:
         """
-        Index the field writes validly logged under a signing key that this node used before.
+        Index the field writes validly logged under a key that this node used before.
 
         Cost: O(recent entries).
         """
@@ -117,10 +110,9 @@ def entries_of(
     rows: Sequence[tuple[int, bytes]], old: Signer, mesh_id: bytes, *, after: int
 ) -> Iterator[Entry]:
     """
-    Pack a node's not yet logged writes into log entries, before its signing key is replaced.
+    Convert buffered writes to entries of the key *old*, numbered from *after* + 1.
 
-    The entries are signed with the outgoing key *old* and numbered from *after* + 1, but never
-    sent. This form lets the writes be copied to the new key's log by the same code as real entries.
+    They are never sent. This form lets the writes be reissued by the same code as real entries.
     """
     group: list[Row] = []
     size = 0
@@ -157,16 +149,12 @@ def encode_row_marker(
     meta: Mapping[str, bytes], rows: Sequence[Entry], stranded: Sequence[Entry]
 ) -> bytes:
     """
-    Encode which entries need a duplicate check when they are copied to a new signing key's log.
-
-    These are the entries built from writes that were saved locally but not yet logged. If the node
-    was restored from a copy, peers may have those writes already. The result is stored under
-    `META_STRANDED_ROWS`.
+    Encode `META_STRANDED_ROWS`: the entries that need a duplicate check when reissued.
 
     Args:
-        meta: The metadata of the old data directory.
-        rows: The entries made from its buffered writes.
-        stranded: All entries that may have to be copied to the new key's log.
+        meta: The old home's metadata.
+        rows: The entries made from its buffered writes, which peers may have after a restore.
+        stranded: All set-aside entries.
     """
     before, until, _ = _decode_marker(meta.get(META_STRANDED_ROWS))
     last = max((entry.header.hlc for entry in rows), default=0)
@@ -186,7 +174,7 @@ def encode_row_marker(
 
 def _decode_marker(marker: bytes | None) -> tuple[tuple[bytes, ...], int, int]:
     """
-    Decode the stored list of entries to check for duplicates after a change of signing key.
+    Decode `META_STRANDED_ROWS`.
 
     Return their ids, the timestamp up to which their writes may come from a restored backup, and
     the timestamp of their oldest write. An unreadable value yields no ids, so that no write is

@@ -1,5 +1,5 @@
 """
-Deduplication of the pending LOCAL rows that a node finds at start-up.
+Deduplication of the rows of buffered writes that a node finds at start-up.
 
 In a home restored from a copy, a pending row may have been sealed and replicated long ago, and
 sealing it again would apply an increment twice. Only a peer can tell. Rows found at start-up
@@ -7,9 +7,9 @@ therefore wait until a peer has reported a head of this node's log that is store
 sync with this node. If the log has to be recovered first, rows that it already contains are
 dropped.
 
-An operation on a row's Worknode does not wait: it seals the row first. No peer has the resulting
-entry, so a recovery appends it again without the writes that the log already contains. Rows written
-after start-up are known to be new.
+An operation on a row's item does not wait: it seals the row first. No peer has the resulting entry,
+so a recovery appends it again without the writes that the log already contains. Rows written after
+start-up are known to be new.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from mesh.replica.write.pending import META_EARLY, PendingRows, Row
 META_STARTUP_ROWS: Final = "rows_found"
 _STAMP_BYTES_MAX: Final = 16
 
-#: The coalescing key of LOCAL writes: session, Worknode, cell.
+#: The coalescing key of buffered writes: session, item, cell.
 CoalescingKey = tuple[bytes, WorknodeId, CellKey]
 
 
@@ -85,11 +85,10 @@ def load_rows(reader: LogReader) -> PendingRows:
 @define
 class StartupRows:
     """
-    Keeps writes saved but not logged by the node's last run out of the log until it is safe.
+    Keeps start-up rows out of the log until it is known that the log lacks them.
 
-    If the node was restored from a backup, it may have logged them after the backup was made, and
-    logging them again would apply them twice. They wait until a peer's copy of this node's log
-    shows nothing that is missing locally.
+    After a restore, sealing them again could apply them twice. They wait until a peer's copy of
+    this node's log shows nothing that is missing locally.
     """
 
     entry_store: EntryStore
@@ -112,12 +111,7 @@ class StartupRows:
         pending: PendingRows,
         now: Now,
     ) -> StartupRows:
-        """
-        Decide whether writes that the node's last run saved but did not log can be logged now.
-
-        If the node was restored from a backup, peers may have them already. So they wait until a
-        peer reports how much of this node's log it has, unless the mesh has no other member.
-        """
+        """Load the state. Rows wait for a peer's report, unless the mesh has no other member."""
         startup_rows = cls(entry_store, author, pending)
         mark = reader.meta(META_EARLY)
         pending.early += decode_ids(mark or b"")
@@ -142,10 +136,9 @@ class StartupRows:
 
     def note_peer_heads(self, heads: Sequence[SignedHeader | None]) -> None:
         """
-        Allow writes left unlogged by the last run into the log, if a peer rules out duplicates.
+        Note a peer's heads of this node's lanes, which the caller has found to be stored locally.
 
-        *heads* are the latest entries that the peer has of this node's logs. The caller has checked
-        that all are stored locally, which shows that this node is not an outdated backup.
+        That shows that this home is not an outdated backup, so the rows may be sealed.
         """
         lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
         # A peer that has none of a non-empty log proves nothing.
@@ -154,20 +147,11 @@ class StartupRows:
 
     @property
     def is_waiting(self) -> bool:
-        """
-        Whether writes left unlogged by the node's last run may still turn out to be duplicates.
-
-        They may if the node was restored from a backup. That is ruled out once a peer has no more
-        of this node's log than the node itself.
-        """
+        """Whether any rows or entries still wait for a peer's report."""
         return bool(self.pending.startup_until or self.pending.early)
 
     def release(self) -> None:
-        """
-        Let writes that the node's last run saved on disk, but did not log, enter the log.
-
-        They were delayed in case the node was restored from a backup and had logged them already.
-        """
+        """Let the start-up rows be sealed as ordinary entries."""
         if self.is_waiting:
             self.pending.startup_until = self.old_until = 0
             self.pending.early.clear()
@@ -175,11 +159,7 @@ class StartupRows:
             self.pending.due_ms = 0 if self.pending.rows else None
 
     def note_log_recovered(self) -> None:
-        """
-        Index the writes in the log that this restored node has downloaded again from peers.
-
-        The index keeps writes that look unlogged in the restored data from being logged twice.
-        """
+        """Index the writes of the fully recovered log, so that no row is sealed twice."""
         self._sealed = SealedWrites()
         if not self.is_waiting and not self.pending.rows:
             return
@@ -196,12 +176,7 @@ class StartupRows:
                 self._sealed.add(key, stamp, value)
 
     def without_sealed(self, entry: Entry) -> bytes:
-        """
-        Return the body of an unsent log entry without the writes that would be duplicates.
-
-        A node restored from a backup downloads its own log from peers, and then appends its unsent
-        entries again. The downloaded log may already contain some of their writes.
-        """
+        """Return the body of a set-aside entry, without the writes that the log already has."""
         data = self.entry_store.data_of(entry) if entry.id in self.pending.early else None
         sealed = self._sealed
         if data is None or sealed is None:
@@ -220,10 +195,9 @@ class StartupRows:
 
     def recovered(self) -> list[Record]:
         """
-        Sort out a restored node's unlogged writes, once it has its own log back from peers.
+        Once the log is recovered, delete the rows that it contains and release the rest.
 
-        Those that the log already contains are deleted, and the rest may now be appended to it.
-        Return the database changes to commit.
+        Return the records to commit.
         """
         sealed, until = self._sealed or SealedWrites(), self.old_until
         slots = [
@@ -242,10 +216,9 @@ def local_writes(
     entry: Entry, data: Data | None
 ) -> Iterator[tuple[int, CoalescingKey, int, Value]]:
     """
-    Yield a log entry's register writes, increments and appends, for duplicate detection.
+    Yield the operations that may come from buffered writes, for duplicate detection.
 
-    Only these types can wait in the local write buffer, and so be logged twice after a restore.
-    Each result is (index, (agent session, item, field), timestamp, value).
+    Each is a register write, increment or append, as (index, coalescing key, timestamp, value).
     """
     for index in range(len(data.ops) if data is not None else 0):
         assert data is not None
@@ -276,7 +249,7 @@ def _write_of(row: Row) -> tuple[CoalescingKey, int, Value]:
 
 
 def decode_ids(data: bytes) -> list[bytes]:
-    """Decode a stored list of log entry ids; return an empty list if it is unreadable."""
+    """Decode a stored list of entry ids; return an empty list if it is unreadable."""
     try:
         items = decode(data, size_max=len(data)) if data else ()
     except CodecError:

@@ -47,7 +47,7 @@ from capability.verdict import Verdict
 from crdt.classes import frozen
 from mesh.worknode.store import Origins
 
-#: The permission that each field namespace requires on the Worknode's origin path.
+#: The permission that each field namespace requires on the item's origin path.
 NAMESPACE_PERMS: Final = {
     NS_PLAIN: WRITE,
     NS_WORK: WRITE,
@@ -57,18 +57,13 @@ NAMESPACE_PERMS: Final = {
     NS_SELF: OWN,
     NS_CONFIG: ADMIN,
 }
-#: Namespaces that OWN covers on a Worknode whose own-class key names the author.
+#: Namespaces that OWN covers on an item whose own-class key names the author.
 _OWNED: Final = frozenset({NS_PLAIN, NS_WORK, NS_COMMENT, NS_SELF})
 
 
 @frozen
 class Authorization:
-    """
-    Whether one operation is permitted: valid, rejected with a reason, or undecided.
-
-    It is undecided if the tree item `missing` has not been replicated here yet, so that the
-    operation cannot be placed inside or outside the subtrees that its author may write.
-    """
+    """The verdict on one operation, the reason, and any item whose origin is `missing`."""
 
     verdict: Verdict
     reason: str = ""
@@ -148,14 +143,13 @@ def authorize_op(
     op: Op, *, authority: Authority, author: NodeKey, session: bytes, seq: int, origins: Origins
 ) -> Authorization:
     """
-    Check that a log entry's grant permits one of its operations, on the item it targets.
+    Authorize one well-formed operation of a valid entry.
 
     Returns:
-        `COUNTS` if it is permitted; `VOID` with a reason if not; or `UNDECIDED` with a tree item
-        whose creation has not arrived, so that the scope cannot be checked. An operation type
-        reserved for later versions is `VOID`: it is stored but has no effect.
+        COUNTS, VOID with a reason, or UNDECIDED with the item whose origin is missing. A reserved
+            operation is VOID: it is stored but has no effect.
 
-    Cost: O(depth at which the item was created).
+    Cost: O(depth of the origin path).
     """
     if op.code in STRICT and op.age != 0:
         return _rejected("a strict operation is stamped at sealing")

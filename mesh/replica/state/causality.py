@@ -27,7 +27,7 @@ _NEAR: Final = 256
 
 def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[bytes, ...]:
     """
-    Return the causal dependencies (heads) to list in a new log entry by *author*.
+    Return the heads, or causal dependencies, to list in a new entry by *author*.
 
     These are the ids of the latest valid data entries of up to `HEADS_MAX` other authors that
     arrived since its previous one. *before* is the new entry's number in the local log.
@@ -46,11 +46,7 @@ def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[
 
 
 def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
-    """
-    Yield log entry numbers below *before*, newest first, in search of each log's latest entry.
-
-    All recent entries are yielded; of the older ones, only those that may be the last of a log.
-    """
+    """Yield numbers below *before*: all recent ones, then those that may end a lane."""
     table, far = entry_store.table, max(before - 1 - _NEAR, 0)
     yield from range(before - 1, far, -1)
     last: list[int] = []
@@ -63,13 +59,13 @@ def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterato
 
 
 def has_seen(entry_store: EntryStore, later: int, earlier: int) -> bool:
-    """Return whether log entry number *earlier* is known to causally precede entry *later*."""
+    """Return whether entry number *earlier* is known to causally precede entry *later*."""
     return seen_before(entry_store, later, earlier) is True
 
 
 def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | None:
     """
-    Return whether the author of log entry number *later* had already seen entry *earlier*.
+    Return whether the author of entry number *later* had already seen entry *earlier*.
 
     None means that this depends on an entry that has not arrived. For entries that list no causal
     dependencies, such as those of the first release, only the author's own log is considered.

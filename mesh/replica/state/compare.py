@@ -31,9 +31,9 @@ _COLUMNS: Final = {
 
 def difference(one: EntryStore, other: EntryStore) -> str:
     """
-    Name the first part in which state loaded from a snapshot differs from a full log replay.
+    Name the first part in which *one*, from a snapshot, differs from the replayed *other*.
 
-    *one* is from the snapshot. The result is empty if they are equal. Cost: O(size of both).
+    The result is empty if they are equal. Cost: O(size of both).
     """
     for column, what in _COLUMNS.items():
         if getattr(one.table, column) != getattr(other.table, column):
@@ -49,7 +49,7 @@ def difference(one: EntryStore, other: EntryStore) -> str:
 
 def _directory_difference(one: EntryStore, other: EntryStore) -> str:
     """
-    Name a difference between a snapshot's index of log entries and the replayed log, or "".
+    Name a difference between a snapshot's index of entries and the replayed log, or "".
 
     A malicious sender could omit a page from the index to hide its entries from a revocation.
     """
@@ -117,7 +117,7 @@ def _rows(entry_store: EntryStore) -> list[object]:
 
 
 def _normalized(record: Worknode) -> object:
-    """Return a copy of a tree item for comparison, with its task history in a canonical order."""
+    """Return a copy of an item for comparison, with its task history in a canonical order."""
     rested = unpack_record(pack_record(record))
     rested.steps.sort(key=lambda step: step.at)
     return rested

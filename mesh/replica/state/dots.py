@@ -17,7 +17,7 @@ from mesh.worknode.task_state import Step
 
 def is_status_echo(op: Op) -> bool:
     """
-    Whether a status write merely repeats the result of a task operation in the same log entry.
+    Whether a status write merely repeats the result of a task operation in the same entry.
 
     Claims, releases and results are followed by such a write, for older nodes that read only the
     status field.
@@ -27,7 +27,7 @@ def is_status_echo(op: Op) -> bool:
 
 @frozen
 class Dots:
-    """Translates the operation ids (dots) in log entries from wire form to this replica's form."""
+    """Translates the dots in entries from wire form to this replica's form."""
 
     table: EntryTable
     ledger: Ledger
@@ -36,9 +36,9 @@ class Dots:
         self, dots: Iterable[WireDot], facts: EntryInfo, refs: Sequence[bytes]
     ) -> list[tuple[Dot | None, bytes]]:
         """
-        Resolve a log entry's references to other operations into (local id, global id) pairs.
+        Resolve an entry's *dots* into (local dot, global id) pairs.
 
-        The local id is None if the referenced entry is not stored.
+        The local dot is None if the referenced entry is not stored.
         """
         found: list[tuple[Dot | None, bytes]] = []
         for r, index in dots:
@@ -55,7 +55,7 @@ class Dots:
         """
         Return the id of the entry *back* positions before this one in its author's log.
 
-        Cost: O(1), or O(branch length) if the entry is on a side branch of a forked log.
+        Cost: O(1), or O(branch length) if the entry is on a side branch of a forked lane.
         """
         lane = self.ledger.lane(facts.author, LANE_DATA)
         assert lane is not None and back < facts.seq
@@ -75,14 +75,14 @@ class Dots:
         may_release: bool,
     ) -> Step:
         """
-        Convert a logged operation to a `Step`, one event in a task's claim history.
+        Convert a task operation to a `Step`.
 
         Args:
             op: A claim, release, result or status write.
-            at: The operation's local id.
-            facts: The metadata of its log entry.
+            at: The operation's dot.
+            facts: The metadata of its entry.
             refs: The ids of the entries that its entry refers to.
-            session: The agent session that wrote it.
+            session: The session that wrote it.
             may_release: Whether its author may release other agents' claims.
         """
         dots, attempt = op.cites, 0

@@ -31,11 +31,7 @@ _PREFIX: Final = "I"
 
 
 class Numbers(dict[bytes, int]):
-    """
-    Maps a log entry's id to its number, the position at which this replica stored it.
-
-    The dict itself has the recent entries; older ones are looked up in index pages on disk.
-    """
+    """Local entry numbers by id. The dict holds the recent ones; the rest are found in pages."""
 
     __slots__ = ("_open", "_past", "_prefixes")
 
@@ -56,11 +52,7 @@ class Numbers(dict[bytes, int]):
         return isinstance(entry_id, bytes) and self.get(entry_id) is not None
 
     def get(self, entry_id: bytes, default: Any = None) -> Any:
-        """
-        Return the local position of the log entry with this id, or *default*.
-
-        Cost: O(1) if it is recent, else 0.5 µs per page of the on-disk index.
-        """
+        """Return a stored entry's number. Cost: O(1) if it is recent, else 0.5 µs per page."""
         found = super().get(entry_id)
         if found is None and self._past.count and len(entry_id) == ID_BYTES:
             found = self._search(entry_id)
@@ -100,11 +92,7 @@ class Numbers(dict[bytes, int]):
 
 
 class Column(Generic[Item]):
-    """
-    One metadata field of all stored log entries, indexed by entry number.
-
-    Recent values are in memory; *pick* reads older ones from the on-disk pages in *past*.
-    """
+    """Values by local number. *pick* reads older ones from their page in *past*."""
 
     __slots__ = ("_past", "_pick", "fresh")
 
@@ -138,11 +126,7 @@ class Column(Generic[Item]):
 
 @define
 class EntryTable:
-    """
-    The metadata and validity of every stored log entry, in columns indexed by entry number.
-
-    Entries are numbered from 1 in the order in which this replica stored them; row 0 is unused.
-    """
+    """The metadata and validity of every stored entry, in columns by number; row 0 is unused."""
 
     past: PagedEntries = field(init=False, eq=False)
     ids: Column[bytes] = field(init=False)
@@ -169,11 +153,9 @@ class EntryTable:
 
     def begin_after(self, past: PagedEntries) -> None:
         """
-        Initialize this empty table of log entry metadata with the older rows on disk (*past*).
+        Continue an empty table after the rows on disk, *past*.
 
-        New rows are numbered after those. The caller must fill the in-memory columns for the older
-        rows: each entry's log type (`lanes`), validity (`verdicts`) and whether all replicas must
-        store it (`required`).
+        The caller must fill the columns `lanes`, `verdicts` and `required` for those rows.
         """
         self.past, self.number, self._cited = past, Numbers(past), past.count
         self.ids = Column(past, TablePage.id, [b""])
@@ -184,11 +166,11 @@ class EntryTable:
 
     @property
     def last(self) -> int:
-        """The number of the most recently stored log entry, or 0 if there is none."""
+        """The greatest entry number, or 0 if the table is empty."""
         return len(self.lanes) - 1
 
     def append(self, entry_id: bytes, header: Header) -> int:
-        """Add a row for a log entry and return its number. An unsigned entry's id is empty."""
+        """Add a row for an entry and return its number. An unsigned entry's id is empty."""
         n, shared = len(self.lanes), self._names.setdefault
         self.ids.fresh.append(entry_id)
         self.authors.fresh.append(NodeKey(shared(header.author, header.author)))
@@ -204,7 +186,7 @@ class EntryTable:
 
     def citing(self, leaf: bytes) -> list[int]:
         """
-        Return the numbers of the log entries written under the grant *leaf*, ascending.
+        Return the numbers of the entries written under the grant *leaf*, ascending.
 
         Cost: O(result + entries added since the last call).
         """
@@ -218,7 +200,7 @@ class EntryTable:
         return [*self.past.citing(leaf), *self._by_leaf.get(leaf, ())]
 
     def count_since(self, hlc: int) -> int:
-        """Count the log entries dated *hlc* or later. Cost: O(index pages that span that time)."""
+        """Count the entries dated *hlc* or later. Cost: O(index pages that span that time)."""
         count, full = 0, self.past.contents.full
         mixed = [range(numbers_of(len(full)).start, self.last + 1)]
         for page, summary in enumerate(full):
@@ -230,7 +212,7 @@ class EntryTable:
 
     def paged(self, contents: PageDirectory) -> tuple[tuple[tuple[int, bytes], ...], bytes]:
         """
-        Encode this log entry index as fixed-size pages for disk, skipping full ones already saved.
+        Encode this entry index as fixed-size pages for disk, skipping full ones already saved.
 
         The pages are registered in the directory *contents*. Return the newly filled pages with
         their numbers, and the last, partly filled page.
@@ -246,13 +228,13 @@ class EntryTable:
 
     def page_out(self, keep: Container[int]) -> dict[NodeKey, int]:
         """
-        Free the memory of the log entry metadata that a committed snapshot has saved to disk.
+        Free the memory of the entry metadata that a committed snapshot has saved to disk.
 
         Args:
-            keep: Numbers of log entries that are often looked up by id, and so stay in memory.
+            keep: Numbers of entries that are often looked up by id, and so stay in memory.
 
         Returns:
-            For each author of the freed rows, the last sequence number of its data log among them.
+            For each author of the freed rows, the last seq of its data lane among them.
         """
         past, pages = self.past, len(self.past.contents.full)
         count = numbers_of(pages).start - 1
@@ -272,19 +254,14 @@ class EntryTable:
         return last_seqs
 
     def starting_with(self, digits: str) -> Iterator[int]:
-        """Yield the numbers of log entries whose hex id starts with *digits*. Cost: O(entries)."""
+        """Yield the numbers of entries whose hex id starts with *digits*. Cost: O(entries)."""
         prefix = bytes.fromhex(digits[: len(digits) // 2 * 2])
         for n, entry_id in enumerate(self.ids):
             if n and entry_id.startswith(prefix) and entry_id.hex().startswith(digits):
                 yield n
 
     def set_verdict(self, n: int, verdict: Verdict, reason: Reason) -> None:
-        """
-        Record whether log entry *n* is valid, and whether it is so only by adoption.
-
-        Adoption means that another member vouched for an otherwise rejected entry, such as one by a
-        revoked author, so that it is checked against that member's permissions.
-        """
+        """Record whether entry *n* is valid, and whether it is so only by adoption."""
         self.verdicts[n] = verdict
         if reason is Reason.ADOPTED:
             self.adopted.add(n)
@@ -292,17 +269,17 @@ class EntryTable:
             self.adopted.discard(n)
 
     def set_id(self, n: int, entry: Entry) -> None:
-        """Set the id of locally written log entry *n*, which is known only once it is signed."""
+        """Set the id of locally written entry *n*, which is known only once it is signed."""
         assert not self.ids[n], f"entry {n} already has an id"
         self.ids.fresh[n - self.past.count] = entry.id
         self.number[entry.id] = n
 
     def should_apply(self, n: int) -> bool:
-        """Whether log entry *n* should be applied now: it is valid and not dated in the future."""
+        """Whether entry *n* should be applied now: it is valid and not dated in the future."""
         return self.verdicts[n] == Verdict.COUNTS and n not in self.parked
 
     def order(self, n: int) -> tuple[NodeKey, int, bytes]:
-        """Return (author, sequence number, id) of log entry *n*, to break timestamp ties."""
+        """Return (author, seq, id) of entry *n*, to break timestamp ties."""
         if 0 < n <= self.past.count:
             page, row = self.past.row(n)
             return page.author(row), page.seqs[row], page.id(row)
@@ -310,12 +287,12 @@ class EntryTable:
         return self.authors.fresh[at], self.seqs.fresh[at], self.ids.fresh[at]
 
     def dot_id(self, at: Dot) -> bytes:
-        """Convert a local operation id (dot) to its global form: entry id and two-byte index."""
+        """Return a dot's global name: entry id ‖ two-byte index."""
         # `dot_entry` and `dot_index` inlined, because the state hash calls this once per value.
         return self.ids[at >> DOT_INDEX_BITS] + (at & DOT_INDEX_MASK).to_bytes(2, "big")
 
     def header_facts(self, n: int) -> TableRow:
-        """Return (author, log type, sequence number, timestamp, grant id) of log entry *n*."""
+        """Return (author, lane, seq, hlc, leaf)."""
         return self.authors[n], self.lanes[n], self.seqs[n], self.hlcs[n], self.leaves[n]
 
     def header(self, n: int) -> Header:

@@ -2,7 +2,7 @@
 The entry store: adds entries to the required set and handles changes of validity.
 
 Received, local and reloaded entries all pass through it. It keeps the entry table, the ledger and
-the fold consistent, parks entries with future timestamps, and determines which Worknodes must be
+the fold consistent, parks entries with future timestamps, and determines which items must be
 rebuilt.
 """
 
@@ -50,8 +50,8 @@ _STILL_DOWNLOADING: Final = "this new member is still downloading the log"
 
 #: Uncommitted or recently read entries that are kept decoded.
 _RECENT_MAX: Final = 2_048
-#: Interval between checks for displaced Worknodes, plus 1 ms per batch of known moves. Any member
-#: can force a check to replay all moves, at 1.5 µs each; this limits the cost to 2 % of the time.
+#: Interval between checks for displaced items, plus 1 ms per batch of known moves. Any member can
+#: force a check to replay all moves, at 1.5 µs each; this limits the cost to 2 % of the time.
 DISPLACEMENT_CHECK_MS: Final = 1_000
 _MOVES_PER_MS: Final = 10
 #: The lowest parked timestamp. The next start-up applies entries from there and emits events.
@@ -64,7 +64,7 @@ META_BOOTSTRAP_FAILED: Final = "lent_false"
 
 @define
 class EntryStore:
-    """All log entries that a replica stores, their validity, and the tree state built from them."""
+    """All stored entries, their validity and the materialized state."""
 
     ledger: Ledger
     table: EntryTable
@@ -116,7 +116,7 @@ class EntryStore:
     # -- reading --------------------------------------------------------------------------------
 
     def read(self, n: int) -> Entry:
-        """Return the log entry stored at local position *n*, from memory or disk."""
+        """Return entry *n*, from memory or disk."""
         entry = self.uncommitted.get(n) or self.recent.get(n) or self.kept.get(n)
         if entry is None:
             entry = self._found(n, self.reader.entry(n))
@@ -125,7 +125,7 @@ class EntryStore:
 
     def data_at(self, n: int) -> Data | None:
         """
-        Return the decoded operations of log entry *n*; None if it has no valid data body.
+        Return the decoded operations of entry *n*; None if it has no valid data body.
 
         Cost: a tenth of `read` for an entry that is not cached.
         """
@@ -139,13 +139,13 @@ class EntryStore:
         return entry
 
     def remember(self, n: int, entry: Entry) -> None:
-        """Put log entry *n* into the cache of recent entries, because it will be read soon."""
+        """Cache an entry that will be read soon."""
         if len(self.recent) >= _RECENT_MAX:
             self.recent.pop(next(iter(self.recent)))
         self.recent[n] = entry
 
     def touching(self, node: WorknodeId) -> list[int]:
-        """Return the numbers of the stored log entries that affect a tree item, ascending."""
+        """Return the numbers of the stored entries that affect an item, ascending."""
         if self.is_behind:
             raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         found = self.reader.touching(node)
@@ -170,11 +170,9 @@ class EntryStore:
 
     def expect(self, ids: Iterable[bytes]) -> None:
         """
-        Exempt these log entries, requested from a peer, from the storage limit of their log.
+        Accept these entries of a selected branch on arrival, even if their lane is full.
 
-        Only a limited number of an author's conflicting or unauthorized entries are stored. Those
-        on the branch of a forked log that was chosen as valid must be accepted regardless. Only the
-        latest `EXPECTED_MAX` ids are kept.
+        Only the latest `EXPECTED_MAX` ids are kept.
         """
         for entry_id in ids:
             self.expected.pop(entry_id, None)
@@ -186,10 +184,9 @@ class EntryStore:
 
     def add(self, entry: Entry, *, wall_ms: int) -> tuple[int, tuple[WorknodeId, ...], Change]:
         """
-        Store a verified log entry, and apply it if it is valid.
+        Store a verified entry, and apply it if it is valid.
 
-        Return its number, the tree items that it affects, and its effect on other entries'
-        validity.
+        Return its number, the items that it affects, and its effect on other entries' validity.
         """
         change = self.ledger.add(entry)
         self.has_revocation |= entry.header.kind in (KIND_REVOKE, KIND_SEAL, KIND_ROTATE)
@@ -209,17 +206,16 @@ class EntryStore:
         return has_cut
 
     def note_uncommitted(self, n: int, entry: Entry, touched: Iterable[WorknodeId]) -> None:
-        """Keep log entry *n* readable from memory until it is committed to the database."""
+        """Serve entry *n* from memory until it is committed."""
         self.uncommitted[n] = entry
         for node in touched:
             self.touch_uncommitted.setdefault(node, []).append(n)
 
     def settle(self, n: int, entry: Entry, data: Data | None, *, wall_ms: int) -> None:
         """
-        Decide whether newly stored log entry *n* is valid, and if so apply it to the tree.
+        Validate newly stored entry *n*, and if it is valid, park or apply it.
 
-        It is delayed if its timestamp is too far ahead of the local clock. The parents of the items
-        that it creates are recorded even if it is invalid, provided that every replica stores it.
+        The origins that it states are recorded even if it is invalid, provided that it is required.
         """
         header = entry.header
         if self.ledger.requires(header, entry.id):
@@ -239,11 +235,11 @@ class EntryStore:
 
     def observe(self, n: int, header: Header, *, wall_ms: int) -> bool:
         """
-        Advance the HLC to a log entry's timestamp, or defer (park) it if it is too far ahead.
+        Advance the HLC to an entry's timestamp, or park it if it is too far ahead.
 
-        Return whether to apply it now. Timestamps increase along a log, so the successors of a
-        deferred entry are deferred too. This node's own entries are never deferred, because it must
-        not reuse one of its timestamps.
+        Return whether to apply it now. Timestamps increase along a lane, so the successors of a
+        parked entry are parked too. This node's own entries are never parked, because it must not
+        reuse one of its timestamps.
         """
         if milliseconds(header.hlc) <= wall_ms + SKEW_MS_MAX or header.author == self.author:
             self.clock.observe(header.hlc)
@@ -257,7 +253,7 @@ class EntryStore:
     # -- parking --------------------------------------------------------------------------------
 
     def wake_parked(self, wall_ms: int) -> int:
-        """Apply the log entries delayed for clock skew that are now due. Return how many."""
+        """Apply the parked entries that are now due. Return how many."""
         table = self.table
         due = []
         while self._parked_heap and milliseconds(self._parked_heap[0][0]) <= wall_ms + SKEW_MS_MAX:
@@ -278,11 +274,9 @@ class EntryStore:
 
     def note_parked(self) -> list[Record]:
         """
-        Return the database update, if any, for the earliest timestamp of the delayed log entries.
+        Return the record that stores the lowest parked timestamp, if it has changed.
 
-        An entry dated too far ahead of the local clock is stored but not applied (parked) until
-        time catches up. The saved timestamp tells the next start-up which entries still need
-        events.
+        It tells the next start-up which entries still need events.
         """
         least = self._parked_heap[0][0] if self._parked_heap else 0
         if least == self.parked_from:
@@ -293,26 +287,20 @@ class EntryStore:
     # -- places ---------------------------------------------------------------------------------
 
     def schedule_displacement_check(self, mono_ms: int) -> None:
-        """If tree items were moved, schedule a check for moves undone by conflicting ones."""
+        """If items were moved, schedule a check for moves undone by conflicting ones."""
         if self.displacement_due_ms is None and self.store.may_displace:
             pause_ms = DISPLACEMENT_CHECK_MS + self.store.move_count // _MOVES_PER_MS
             self.displacement_due_ms = mono_ms + pause_ms
 
     def wake(self, now: Now) -> None:
-        """
-        Run the two timed jobs of the entry store, if their time has come.
-
-        One applies log entries that were delayed because their author's clock ran ahead. The other,
-        which is rate-limited, notifies subscribers of tree items whose move was undone by a
-        conflicting concurrent move.
-        """
+        """Apply the parked entries that are due and, at a limited rate, report displaced items."""
         self.wake_parked(now.wall_ms)
         if self.displacement_due_ms is not None and self.displacement_due_ms <= now.mono_ms:
             self.report_displaced()
 
     def report_displaced(self) -> None:
         """
-        Queue update events for tree items whose move was undone or skipped to avoid a cycle.
+        Queue update events for items whose move was undone or skipped to avoid a cycle.
 
         A concurrent move that arrives late can cause this. It is not a write to those items, so
         subscribers would otherwise not learn that their parent has changed.
@@ -324,11 +312,7 @@ class EntryStore:
     # -- verdicts -------------------------------------------------------------------------------
 
     def apply_change(self, change: Change) -> None:
-        """
-        Revalidate the log entries affected by a new grant, revocation or fork.
-
-        The tree items that they wrote are scheduled for a rebuild by `Fold.fold_due`.
-        """
+        """Revalidate the entries that *change* affects. `Fold.fold_due` rebuilds their state."""
         self.new_authors.extend(change.introduced)
         self.moved.update(change.lanes, change.forked, change.ended)
         for author in (*change.introduced, *map(NodeKey, change.dropped)):
@@ -342,7 +326,7 @@ class EntryStore:
             self.fold.learn_origins(self.data_at(n))
 
     def _suspects(self, change: Change) -> set[int]:
-        """Return the numbers of the log entries whose validity a grant or fork may have changed."""
+        """Return the entries whose verdict may have changed."""
         suspects: set[int] = set()
         for leaf in change.leaves:
             suspects.update(self.table.citing(leaf))
@@ -352,7 +336,7 @@ class EntryStore:
         return suspects
 
     def _revalidate(self, suspects: Iterable[int]) -> set[WorknodeId]:
-        """Revalidate these log entries. Return the tree items of those whose validity changed."""
+        """Revalidate these entries. Return the items of those whose validity changed."""
         nodes: set[WorknodeId] = set()
         for n in sorted(suspects):
             # Use the table's header: most verdicts are unchanged, and need no read of the log.
@@ -374,14 +358,7 @@ class EntryStore:
         return nodes
 
     def _update_required(self, change: Change) -> tuple[list[int], list[int]]:
-        """
-        Recompute which entries all replicas must store, after a log fork or permission change.
-
-        An entry is required unless its author has no valid grant, it is on a losing branch of a
-        forked log, or it follows the point at which its log was closed for too many unauthorized
-        entries. Return the numbers of the entries that became required, and of those that ceased to
-        be.
-        """
+        """Return the numbers of the entries that became required, and that ceased to be."""
         authors = (*change.introduced, *map(NodeKey, change.dropped))
         found = [n for author in authors for n in self._from(author, LANE_DATA, 1)]
         found += self._between_ends(change)
@@ -399,11 +376,10 @@ class EntryStore:
 
     def drop_if_not_required(self, n: int) -> set[WorknodeId]:
         """
-        Forget the items created by this node's log entry *n*, if peers will not replicate it.
+        Forget the items created by this node's entry *n*, if it is not required.
 
-        Peers need not store an entry whose author has no valid grant, or whose log has forked or
-        been closed. All replicas must agree on which items exist, so this one must not rely on it
-        either. Return the tree items to rebuild.
+        All replicas must agree on which items exist, so this one must not rely on an entry that
+        peers need not store. Return the items to rebuild.
         """
         if self.ledger.requires(self.table.header(n), self.table.ids[n]):
             return set()
@@ -411,12 +387,7 @@ class EntryStore:
         return self.forget([n])
 
     def forget(self, lost: Iterable[int]) -> set[WorknodeId]:
-        """
-        Forget the tree items that were created only by the log entries numbered in *lost*.
-
-        A fork or revocation has excluded those entries from replication. Return the tree items to
-        rebuild.
-        """
+        """Forget the origins stated only by the entries *lost*. Return the items to rebuild."""
         # Decode one body at a time: a lane may be long, and decoding expands it 17 times.
         gone = {node for n in lost for node in self._created_in(n)}
         others = {n for node in gone for n in self.touching(node) if self.table.required[n]}
@@ -428,12 +399,7 @@ class EntryStore:
         return (node for node, _ in origins_in(self.data_at(n)))
 
     def _between_ends(self, change: Change) -> list[int]:
-        """
-        Return the log entries between the old and the new position at which a log is closed.
-
-        An author's log is closed after too many unauthorized entries. A new grant or revocation can
-        move that position, and so change the validity of the entries in between.
-        """
+        """Return the entries between a lane's previous end and its current one."""
         ended = zip(change.ended, change.between, strict=True)
         return [n for key, (low, high) in ended for n in self._from(*key, low + 1, high)]
 

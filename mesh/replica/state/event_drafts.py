@@ -16,11 +16,7 @@ _ENDED: Final = {True: "task.completed", False: "task.failed"}
 
 
 class Draft(NamedTuple):
-    """
-    A change event that has no sequence number (cursor) yet.
-
-    It is a tuple for speed: nearly every change creates one.
-    """
+    """An event without a cursor. A tuple for speed: nearly every change creates one."""
 
     hlc: int
     type: str
@@ -32,7 +28,7 @@ class Draft(NamedTuple):
 
 def correction(node: WorknodeId, hlc: int) -> Draft:
     """
-    Return an update event for a tree item that changed without a new write to it.
+    Return an update event for an item that changed without a new write to it.
 
     The cause is an earlier write that became valid or invalid, or a concurrent move.
     """
@@ -45,7 +41,7 @@ _new_draft: Final[Callable[[Iterable[object]], Draft]] = partial(tuple.__new__, 
 
 @frozen
 class EntryInfo:
-    """The metadata of a log entry that is needed to apply its operations."""
+    """The metadata of an entry that is needed to apply its operations."""
 
     n: int
     id: bytes
@@ -57,9 +53,9 @@ class EntryInfo:
 
 class EventDrafts:
     """
-    Turns the operations of one log entry into change events.
+    Turns the operations of one entry into change events.
 
-    All field writes to the same tree item are combined into one `node.updated` event.
+    All field writes to the same item are combined into one `node.updated` event.
     """
 
     __slots__ = ("_facts", "_fields", "_others", "_session")
@@ -89,7 +85,7 @@ class EventDrafts:
             names[getattr(payload, "name", "")] = None
 
     def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
-        """Add field writes, given as (item id, field name), to the items' update events."""
+        """Record plain writes, given as (item, field name)."""
         fields = self._fields
         for node, name in written:
             names = fields.get(node)
@@ -101,7 +97,7 @@ class EventDrafts:
     def drafts(self) -> list[Draft]:
         hlc, author, session = self._facts.hlc, self._facts.author, self._session
         made = [Draft(hlc, kind, node, author, session, data) for kind, node, data in self._others]
-        # Most entries write the same fields of each Worknode, so share one tuple of names.
+        # Most entries write the same fields of each item, so share one tuple of names.
         shared: dict[tuple[str, ...], tuple[str, ...]] = {}
         names = map(tuple, self._fields.values())
         rows = zip(

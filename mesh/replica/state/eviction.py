@@ -18,13 +18,13 @@ from mesh.worknode.pages import PAGE_RECORDS
 from mesh.worknode.record import has_links, is_evictable, is_finished
 from mesh.worknode.task import row_of
 
-#: Worknodes that are examined or hashed in one step, at up to 50 µs each.
+#: Items that are examined or hashed in one step, at up to 50 µs each.
 _STEP_RECORDS: Final = 32
 
 
 def prepare_snapshot(entry_store: EntryStore) -> Iterator[None]:
     """
-    Prepare a snapshot: serialize changed tree items, and mark finished tasks to leave memory.
+    Prepare a snapshot: serialize changed items, and mark finished tasks to leave memory.
 
     It yields after each short step, so that the caller can do other work in between.
     """

@@ -2,9 +2,9 @@
 The fold's fast path: authorizes and applies an entry's plain register writes in bulk.
 
 All operations of an entry share an author, grant, session and seq, so the checks of `judge` can run
-once per field and once per Worknode. If any check fails, nothing is applied here and the general
-path handles each operation separately. A test shows that both paths produce the same state, events
-and rejections.
+once per field and once per item. If any check fails, nothing is applied here and the general path
+handles each operation separately. A test shows that both paths produce the same state, events and
+rejections.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from mesh.replica.state.authorize import NAMESPACE_PERMS
 from mesh.replica.state.event_drafts import EntryInfo
 from mesh.worknode.store import Origins, Store
 
-#: Cached (grant, Worknode) scope results, over all grants, since any member can issue any number of
+#: Cached (grant, item) scope results, over all grants, since any member can issue any number of
 #: grants. An estimate: at most 15 MB.
 _COVERED_MAX = 131_072
 _NOTHING: Final = frozenset[WorknodeId]()
@@ -30,21 +30,17 @@ _NOTHING: Final = frozenset[WorknodeId]()
 @define
 class Coverage:
     """
-    A cache of the tree items known to lie in the subtrees that each permission grant covers.
+    A cache of the items known to be within a grant's scopes.
 
-    This depends on the parent under which an item was created, not on later moves, so a positive
-    result is permanent. Negative results are not cached.
+    Origins and grants are immutable, so a positive result is permanent. Negative results are not
+    cached.
     """
 
     _covered: dict[bytes, set[WorknodeId]] = field(factory=dict)
     _count: int = 0
 
     def covers(self, authority: Authority, nodes: tuple[WorknodeId, ...], origins: Origins) -> bool:
-        """
-        Whether all these tree items were created inside the subtrees that a grant covers.
-
-        Cost: O(items), and O(tree depth) for each one that is not cached.
-        """
+        """Whether all *nodes* are in scope. Cost: O(nodes), and O(depth) per uncached one."""
         known = self._covered.get(authority.leaf, _NOTHING)
         if known.issuperset(nodes):
             return True
@@ -76,7 +72,7 @@ def may_write_fields(
 
 @define
 class PlainFold:
-    """Applies a log entry's last-writer-wins field writes in bulk, if all are authorized."""
+    """Applies an entry's last-writer-wins field writes in bulk, if all are authorized."""
 
     store: Store
     coverage: Coverage = field(factory=Coverage)
@@ -85,7 +81,7 @@ class PlainFold:
         self, facts: EntryInfo, data: Data, authority: Authority, origins: Origins
     ) -> Iterator[tuple[WorknodeId, str]] | None:
         """
-        Authorize and apply a valid log entry's last-writer-wins field writes in bulk.
+        Authorize and apply a valid entry's last-writer-wins field writes in bulk.
 
         Returns:
             The written fields as (item id, field name). None, with nothing changed, if there are no

@@ -2,9 +2,8 @@
 The fold: applies the operations of entries to the materialized state.
 
 An operation is applied once, when both it and its entry are valid. If its origin path is unknown,
-it waits for the missing Worknode. When an entry's validity changes, the Worknodes that it touches
-are cleared and rebuilt from the log, which gives the same result as applying everything from
-scratch.
+it waits for the missing item. When an entry's validity changes, the items that it touches are
+cleared and rebuilt from the log, which gives the same result as applying everything from scratch.
 """
 
 from __future__ import annotations
@@ -48,8 +47,8 @@ from mesh.worknode.origins import Stops
 from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
 from mesh.worknode.task_state import Step
 
-#: Limits of the permission cache: results per grant, and grants. An estimate of the Worknodes that
-#: one agent works on.
+#: Limits of the permission cache: results per grant, and grants. An estimate of the items that one
+#: agent works on.
 _ALLOWED_MAX: Final = 4_096
 _ALLOWED_GRANTS_MAX: Final = 64
 #: Decoded bodies cached for waiting operations. An estimate: one per author who is ahead.
@@ -57,19 +56,19 @@ _BODIES_MAX: Final = 8
 
 
 def entry_info(n: int, entry: Entry) -> EntryInfo:
-    """Return the metadata of log entry number *n* that is needed to apply its operations."""
+    """Return the metadata of a stored entry."""
     header = entry.header
     return EntryInfo(n, entry.id, header.author, header.seq, header.hlc, header.leaf)
 
 
 def touched_by(data: Data | None) -> tuple[WorknodeId, ...]:
-    """Return the ids of the tree items that a log entry's operations affect."""
+    """Return the ids of the items that an entry's operations affect."""
     return () if data is None else data.nodes
 
 
 @frozen
 class Context:
-    """Working state while one log entry is applied, including its tree moves and change events."""
+    """Working state while one entry is applied, including its tree moves and change events."""
 
     facts: EntryInfo
     session: bytes
@@ -77,7 +76,7 @@ class Context:
     authority: Authority
     moves: list[tuple[tree.Move[WorknodeId], int, Dot]]
     events: EventDrafts
-    #: Authorized (Worknode, namespace) pairs. They stay valid until origins are forgotten.
+    #: Authorized (item, namespace) pairs. They stay valid until origins are forgotten.
     allowed: set[tuple[WorknodeId, int]] = field(factory=set)
 
 
@@ -93,9 +92,9 @@ def _names_before_first(op: Op, seq: int) -> bool:
 @define
 class Fold:
     """
-    Applies (folds) the authorized operations of log entries to the store of tree items.
+    Folds the authorized operations of entries into the store.
 
-    An operation waits here if its item's creation, or an ancestor's, has not arrived. *data_at*
+    An operation waits here if the origin of its item, or of an ancestor, has not arrived. *data_at*
     reads the body of a stored entry.
     """
 
@@ -104,7 +103,7 @@ class Fold:
     ledger: Ledger
     data_at: Callable[[int], Data | None]
     touching: Callable[[WorknodeId], Iterable[int]]
-    #: Missing Worknode → the operations waiting for its origin, as (n, index).
+    #: Missing item → the operations waiting for its origin, as (n, index).
     waiting: dict[WorknodeId, dict[tuple[int, int], None]] = field(factory=dict)
     #: Rejected operations since start-up, by reason; for `status` and the audit.
     refused: dict[str, int] = field(factory=dict)
@@ -117,11 +116,11 @@ class Fold:
     _stops: Stops | None = field(default=None, repr=False)
     _plain: PlainFold = field(init=False)
     _bodies: dict[int, Data | None] = field(factory=dict)
-    #: Worknodes that `fold_due` will rebuild.
+    #: Items that `fold_due` will rebuild.
     _due: set[WorknodeId] = field(factory=set)
     #: Entries that become valid for the first time in that rebuild, and so need events.
     unreported: set[int] = field(factory=set)
-    #: Worknodes that need a correction event because a write's validity changed.
+    #: Items that need a correction event because a write's validity changed.
     corrected: set[WorknodeId] = field(factory=set)
     #: A bounded cache of `Context.allowed` by (leaf, author).
     _allowed: dict[tuple[bytes, NodeKey], set[tuple[WorknodeId, int]]] = field(factory=dict)
@@ -139,19 +138,15 @@ class Fold:
         return len({op for ops in self.waiting.values() for op in ops if should_apply(op[0])})
 
     def learn_origins(self, data: Data | None) -> None:
-        """
-        Record the original parent of each tree item that a log entry tries to create.
-
-        The bytes from which the item's id was derived are recorded too. Permission checks use both.
-        """
+        """Record the origins that a required body states, whether or not it is valid."""
         for node, payload in origins_in(data):
             self.learn_origin(node, payload)
 
     def forget_origins(self, gone: set[WorknodeId]) -> set[WorknodeId]:
         """
-        Forget where these tree items were created. Return the items to rebuild.
+        Forget the origins of these items. Return the items to rebuild.
 
-        This happens only when a fork or revocation drops all log entries that create an item. Cost:
+        This happens only when a fork or revocation drops all entries that create an item. Cost:
         O(descendants + moves).
         """
         touched = self.store.forget_origins(gone)
@@ -163,12 +158,7 @@ class Fold:
         return touched
 
     def learn_origin(self, node: WorknodeId, payload: Create) -> None:
-        """
-        Record where a new tree item was created, and retry operations that waited to learn that.
-
-        The record (origin) is the parent's id plus the unique bytes from which the item's id was
-        derived. Permission checks need it to tell which subtree the item is in.
-        """
+        """Record one origin, and authorize the operations that waited for it."""
         birth = Origin(payload.parent, payload.key_class, payload.key)
         if self.store.add_origin(node, birth):
             self._wake(node)
@@ -188,13 +178,11 @@ class Fold:
 
     def _wait_above(self, node: WorknodeId, waiting: dict[tuple[int, int], None]) -> bool:
         """
-        Once item *node* has arrived, requeue its waiting operations on its missing ancestor.
+        Move the operations that wait for *node* to its nearest unknown ancestor.
 
-        Operations wait until their item's parent chain has arrived, to check that it lies in a
-        permitted subtree. Return False if the known chain now reaches the root or a granted
-        subtree, so that they must be checked again. Without this shortcut, a member could queue
-        thousands of operations at the bottom of a long chain, and have them rechecked for each
-        ancestor that it reveals.
+        Return False if the known origins now reach the root or a scope, so that the operations must
+        be authorized again. Without this shortcut, a member could queue thousands of operations at
+        the bottom of a long chain, and have them rechecked for each ancestor that it reveals.
         """
         if self._stops is None:
             stops = {self.origins.root}
@@ -219,7 +207,7 @@ class Fold:
         return EntryInfo(n, self.table.ids[n], author, seq, hlc, leaf)
 
     def _body(self, n: int) -> Data | None:
-        """Return the decoded body of log entry *n*, cached for retries of its operations."""
+        """Return the decoded body of entry *n*, cached for retries of its operations."""
         if n not in self._bodies:
             if len(self._bodies) >= _BODIES_MAX:
                 self._bodies.pop(next(iter(self._bodies)))
@@ -234,17 +222,13 @@ class Fold:
         indexes: Iterable[int] | None = None,
         only: Collection[WorknodeId] | None = None,
     ) -> None:
-        """
-        Authorize and apply the operations of a valid log entry to the tree.
-
-        *indexes* restricts this to certain operations, and *only* to certain items.
-        """
+        """Apply a valid entry's operations: all, those at *indexes*, or those on *only*."""
         authority = self._authority(facts)
         if authority is None:
             return
         events = EventDrafts(facts, data.session)
         left: Iterable[int] = range(len(data.ops)) if indexes is None else indexes
-        # In a rebuild most entries touch a single Worknode, so usually the whole entry applies.
+        # In a rebuild most entries touch a single item, so usually the whole entry applies.
         if indexes is None and (only is None or all(node in only for node in data.nodes)):
             written = self._plain.fold(facts, data, authority, self.origins)
             if written is not None:
@@ -301,13 +285,9 @@ class Fold:
             context.events.note(op)
 
     def _is_authorized(self, context: Context, index: int, op: Op) -> bool:
-        """
-        Whether the entry's grant permits this operation.
-
-        If that depends on an item whose creation has not arrived, queue it and return False.
-        """
+        """Whether the grant permits this operation. If that is still unknown, queue it."""
         facts, authority = context.facts, context.authority
-        # Without caveats, a field's authorization depends only on its Worknode and namespace.
+        # Without caveats, a field's authorization depends only on its item and namespace.
         plain = op.code in LOOSE and not authority.caveats
         if plain and (op.node, op.payload.ns) in context.allowed:  # type: ignore[union-attr]
             return True
@@ -381,7 +361,7 @@ class Fold:
 
     def fold_later(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Schedule tree items to be rebuilt from the log by `fold_due`; do not read them until then.
+        Schedule items to be rebuilt from the log by `fold_due`; do not read them until then.
 
         Deferring avoids repeated rebuilds when one message invalidates many writes to the same
         item.
@@ -389,12 +369,7 @@ class Fold:
         self._due.update(nodes)
 
     def fold_due(self, hlc: int) -> None:
-        """
-        Rebuild from the log the tree items that `fold_later` has marked as out of date.
-
-        Items are marked when a write to them becomes valid or invalid. Update events with the
-        timestamp *hlc* are queued for subscribers.
-        """
+        """Rebuild the items scheduled by `fold_later`. *hlc* stamps the correction events."""
         if self._due:
             due, self._due = self._due, set()
             self.fold_again(due)
@@ -404,7 +379,7 @@ class Fold:
 
     def fold_again(self, nodes: Iterable[WorknodeId]) -> None:
         """
-        Clear these tree items and rebuild them from the valid log entries.
+        Clear these items and rebuild them from the valid entries.
 
         Subscribers get change events only for entries that are applied for the first time
         (`unreported`). Cost: O(entries that affect the items); each is read once.

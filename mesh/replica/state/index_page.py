@@ -33,7 +33,7 @@ TableRow = tuple[NodeKey, int, int, int, bytes]
 
 @define(eq=False)
 class TablePage:
-    """One on-disk page of the entry index: the metadata of consecutive log entries, in columns."""
+    """One page of the entry table: the metadata of consecutive entries, in columns."""
 
     ids: bytes
     names: Sequence[bytes]
@@ -46,7 +46,7 @@ class TablePage:
 
     @classmethod
     def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
-        """Build an index page from the ids and metadata of one or more consecutive log entries."""
+        """Build an index page from the ids and metadata of one or more consecutive entries."""
         authors, lanes, seqs, hlcs, leaves = zip(*rows, strict=True)
         names = sorted({*authors, *leaves})
         place = {name: at for at, name in enumerate(names)}.__getitem__
@@ -60,7 +60,7 @@ class TablePage:
     @classmethod
     def decode(cls, data: bytes, count: int) -> TablePage:
         """
-        Decode an index page of *count* log entries from untrusted *data*. Cost: 0.1 µs per row.
+        Decode an index page of *count* entries from untrusted *data*. Cost: 0.1 µs per row.
 
         Raises:
             CodecError, TypeError, ValueError: The data is not a valid page.
@@ -100,11 +100,7 @@ class TablePage:
         return self.hlcs[row]
 
     def written(self) -> dict[NodeKey, array[int]]:
-        """
-        Return, by author, the rows of this log index block whose entries write to tree items.
-
-        Cost: O(rows), once.
-        """
+        """Return the rows of data entries by author. Cost: O(rows), once."""
         if not self._written:
             rows = [array("H") for _ in self.names]
             for row, (author, lane) in enumerate(zip(self.authors, self.lanes, strict=True)):
@@ -116,11 +112,7 @@ class TablePage:
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:
-        """
-        Return the rows in this block of the log index whose entries cite the grant *leaf*.
-
-        Each log entry names, by id, the permission grant that it was written under.
-        """
+        """Return the rows of the entries that cite a grant."""
         return [row for row, at in enumerate(self.leaves) if self.names[at] == leaf]
 
 

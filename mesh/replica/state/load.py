@@ -44,7 +44,7 @@ def load_entry_store(
     verifier: Verifier = ED25519,
 ) -> EntryStore:
     """
-    Load the stored log entries, their validity and the tree state, using a snapshot if possible.
+    Load the stored entries, their validity and the tree state, using a snapshot if possible.
 
     Raises:
         StorageError: The log is inconsistent.
@@ -106,7 +106,7 @@ def _load(
 
 
 def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[int]) -> None:
-    """Apply the log entries after the snapshot, and rebuild items whose writes changed validity."""
+    """Apply the entries after the snapshot, and rebuild items whose writes changed validity."""
     try:
         for n in tail:
             _fold_one(entry_store, n)
@@ -119,7 +119,7 @@ def _fold_tail(entry_store: EntryStore, basis: snapshot.Basis, tail: Iterable[in
 
 def _load_ledger(entry_store: EntryStore, *, after: int) -> list[Change]:
     """
-    Index the stored log entries after number *after*, and check their hash chains and grants.
+    Feed the entries after *after* to the ledger and the table.
 
     Return the changes that they cause to the validity of a snapshot's entries.
     """
@@ -163,7 +163,7 @@ def _suspects(entry_store: EntryStore, changes: Iterable[Change], *, until: int)
 
 
 def _load_proofs(entry_store: EntryStore) -> bool:
-    """Load the stored proofs that a node signed conflicting entries; return if there are any."""
+    """Load the stored fork proofs; return whether there are any."""
     found = entry_store.reader.proofs()
     for data in found:
         entry_store.ledger.add_proof(*read_proof(data), was_held=True)
@@ -186,11 +186,9 @@ def _set_verdicts(
     entry_store: EntryStore, wall_ms: int, *, after: int, again: Iterable[int] = ()
 ) -> None:
     """
-    At start-up, check stored log entries against grants, revocations and forks.
+    Validate the entries after number *after* and those in *again*; park new future-dated ones.
 
-    This covers the entries after number *after*, which the snapshot lacks, and the older ones
-    numbered in *again*, whose validity newer grants may have changed. New entries dated too far
-    ahead of the clock are marked to be applied later.
+    *again* are the snapshot's entries whose validity newer grants may have changed.
     """
     table = entry_store.table
     if after:
@@ -206,11 +204,7 @@ def _set_verdicts(
 
 
 def _observe(entry_store: EntryStore, wall_ms: int, *, until: int) -> None:
-    """
-    Advance the hybrid logical clock past the log entries up to number *until*.
-
-    Entries dated too far ahead of the wall clock are instead marked to be applied later.
-    """
+    """Advance the HLC past the entries up to number *until*, parking those too far ahead."""
     # Timestamps increase along a chain, and no lane has forked.
     lanes = (entry_store.ledger.lane(*key) for key in entry_store.ledger.lanes())
     table, last = entry_store.table, max(lane.stamp for lane in lanes if lane is not None)

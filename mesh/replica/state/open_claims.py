@@ -32,7 +32,7 @@ class OwnClaims:
 
     store: Store
     author: NodeKey
-    #: Worknodes with open claims, and the subset on which a claim is lost.
+    #: Items with open claims, and the subset on which a claim is lost.
     open: set[WorknodeId] = field(factory=set)
     lost: set[WorknodeId] = field(factory=set)
     _changed: set[WorknodeId] = field(init=False, repr=False)
@@ -57,7 +57,7 @@ class OwnClaims:
         self._changed.clear()
 
     def _is_claimed(self, node: WorknodeId) -> bool:
-        """Whether any agent has ever claimed this tree item; a cheap filter, as most never are."""
+        """Whether *node* was ever claimed. Most changed items were not."""
         mark = self.store.worknodes.mark(node)
         if mark is not None:
             return is_claimed(mark)
@@ -81,12 +81,7 @@ class OwnClaims:
         ]
 
     def take_lost(self) -> list[tuple[WorknodeId, Step]]:
-        """
-        Return (task id, claim), once, for this node's claims that no longer hold their task.
-
-        A competing claim won, for example. The caller logs a release for each, because a late log
-        entry could otherwise make it win again after its agent has stopped.
-        """
+        """Return (task id, claim), once, for each of this node's lost claims."""
         nodes, self.lost = sorted(self.lost), set()
         return [
             (node, claim)

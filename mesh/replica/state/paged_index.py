@@ -26,7 +26,7 @@ _OPENED_MAX: Final = 32
 
 
 class Summary(NamedTuple):
-    """The CRC-32 and the lowest and highest timestamps of one full page of the log entry index."""
+    """A full page's CRC-32 and its lowest and highest timestamps."""
 
     checksum: int
     earliest: int
@@ -36,7 +36,7 @@ class Summary(NamedTuple):
 @define
 class PageDirectory:
     """
-    Locates the pages of the on-disk log entry index by author, grant or time.
+    Locates the pages of the on-disk entry index by author, grant or time.
 
     It reflects the last snapshot.
     """
@@ -48,12 +48,7 @@ class PageDirectory:
     cited: dict[bytes, list[int]] = field(factory=dict)
 
     def add(self, page: TablePage) -> bytes:
-        """
-        Register the next fixed-size block (*page*) of the log entry index; return its bytes.
-
-        This directory records which authors and grants occur in each block, so that lookups read
-        only the blocks that they need. A partly filled block can be registered again as it grows.
-        """
+        """Add the page after the full ones, or update it as it grows, and return its encoding."""
         number, data = len(self.full), page.encode()
         for author, rows in page.written().items():
             seqs, pages = self.starts.setdefault(author, ([], []))
@@ -72,7 +67,7 @@ class PageDirectory:
 @define(eq=False)
 class PagedEntries:
     """
-    The on-disk metadata of log entries 1 to *count*, loaded one page at a time on demand.
+    The on-disk metadata of entries 1 to *count*, loaded one page at a time on demand.
 
     Any read may raise DamagedRecord.
     """
@@ -92,7 +87,7 @@ class PagedEntries:
         return range(-(-self.count // PAGE_ENTRIES))
 
     def page(self, number: int) -> TablePage:
-        """Return a page of the log entry index by number. Cost: one disk read, unless cached."""
+        """Return a page. Cost: one disk read, unless it is cached."""
         is_last = number == self.count // PAGE_ENTRIES
         page = self.partial if is_last else self.opened.get(number)
         if page is None:
@@ -107,19 +102,15 @@ class PagedEntries:
         return page
 
     def is_stored(self, number: int) -> bool:
-        """Return whether a full page of the log entry index is on disk with the right checksum."""
+        """Return whether a full page is on disk with the right checksum."""
         return zlib.crc32(self.read(number)) == self.contents.full[number].checksum
 
     def grow_to(self, count: int) -> None:
-        """
-        Record that the metadata of log entries 1 to *count* can now be read from disk.
-
-        It is saved in blocks (pages) of `PAGE_ENTRIES` entries, and *count* must be the end of one.
-        """
+        """Cover the entries up to *count*, which must end a stored page."""
         self.count, self.partial = count, None
 
     def decode(self, number: int, data: bytes) -> TablePage:
-        """Decode a page of the log entry index, and check each entry's log type against memory."""
+        """Decode a page, and check each entry's lane number against memory."""
         rows = numbers_of(number)
         lanes = self.lanes[rows.start : min(rows.stop, self.count + 1)]
         try:
@@ -135,16 +126,12 @@ class PagedEntries:
         return page
 
     def row(self, n: int) -> tuple[TablePage, int]:
-        """Return the index page, and the row in it, that describe log entry number *n*."""
+        """Return the page, and the row in it, of entry *n*."""
         number, row = divmod(n - 1, PAGE_ENTRIES)
         return self.opened.get(number) or self.page(number), row
 
     def citing(self, leaf: bytes) -> Iterator[int]:
-        """
-        Yield the numbers of the log entries written under the grant *leaf*, ascending.
-
-        Cost: O(index pages that contain any).
-        """
+        """Yield the entries that cite a grant, ascending. Cost: O(pages that contain any)."""
         for number in self.contents.cited.get(leaf, ()):
             if number in self.pages:
                 first = numbers_of(number).start
@@ -153,11 +140,7 @@ class PagedEntries:
 
 @define(eq=False)
 class PagedLane:
-    """
-    Looks up one author's older data log entries in the on-disk entry index.
-
-    It implements `capability.lane.LanePrefix`.
-    """
+    """One author's data in *past*; implements `capability.lane.LanePrefix`."""
 
     past: PagedEntries
     author: NodeKey
@@ -181,5 +164,5 @@ class PagedLane:
 
 
 def numbers_of(page: int) -> range:
-    """Return the log entry numbers that block number *page* of the on-disk log index covers."""
+    """Return the local numbers of a full page."""
     return range(page * PAGE_ENTRIES + 1, (page + 1) * PAGE_ENTRIES + 1)

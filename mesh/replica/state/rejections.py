@@ -1,5 +1,5 @@
 """
-Readable explanations of why a log entry or an operation was rejected.
+Readable explanations of why an entry or an operation was rejected.
 
 The internal reasons are keys of `refused` in `mesh status --json`, so they cannot be reworded.
 Messages for people use the explanations here instead.
@@ -58,5 +58,5 @@ _EXPLANATIONS: Final[Mapping[str, str]] = {
 
 
 def describe_rejection(reason: str) -> str:
-    """Explain why a log entry or operation was rejected; a clear *reason* is returned as it is."""
+    """Explain why an entry or operation was rejected; a clear *reason* is returned as it is."""
     return _EXPLANATIONS.get(reason, str(reason))

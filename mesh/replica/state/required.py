@@ -1,9 +1,9 @@
 """
 Origins stated by entries, which are learned and forgotten with the required set.
 
-An operation can be valid only if its Worknode's origin path is known. An origin is a fact
-regardless of who states it, but the origins that a replica *knows* must depend only on the required
-set. Otherwise an entry on a branch that only some replicas have would make an operation valid there
+An operation can be valid only if its item's origin path is known. An origin is a fact regardless of
+who states it, but the origins that a replica *knows* must depend only on the required set.
+Otherwise an entry on a branch that only some replicas have would make an operation valid there
 while it waits on the others.
 """
 
@@ -19,7 +19,7 @@ __all__ = ["origins_in"]
 
 
 def origins_in(data: Data | None) -> Iterator[tuple[WorknodeId, Create]]:
-    """Yield (item id, payload) for each create operation in a log entry, valid or not."""
+    """Yield (item id, payload) for each create operation in an entry, valid or not."""
     if data is None or (data.registers is not None and data.registers.are_all):
         return
     for index, fields in enumerate(data.ops):

@@ -2,8 +2,8 @@
 Snapshots of the materialized state, which start-up reads instead of replaying the log.
 
 A snapshot records the fold's version and the verdicts that it depends on. Where those differ from
-the ledger's current verdicts, the affected Worknodes are rebuilt. Finished tasks and old origins
-are not part of it: it refers to their pages, which are written once (`mesh.worknode.page_store`).
+the ledger's current verdicts, the affected items are rebuilt. Finished tasks and old origins are
+not part of it: it refers to their pages, which are written once (`mesh.worknode.page_store`).
 """
 
 from __future__ import annotations
@@ -84,11 +84,9 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
 @frozen
 class Basis:
     """
-    The status of each log entry when a snapshot was taken.
+    What a snapshot depends on: each entry's verdict, and whether it was required or parked.
 
-    That is whether it was valid, whether all replicas had to store it (`required`; not so on the
-    losing branch of a fork, for example), and whether it was delayed for clock skew (`parked`). If
-    an entry's status has changed since, the items that it wrote must be rebuilt.
+    If that has changed since, the items that the entry wrote must be rebuilt.
     """
 
     verdicts: bytes
@@ -147,8 +145,8 @@ def restore(entry_store: EntryStore, parts: tuple[Any, ...]) -> Basis:
     Restore the tree state from a decoded snapshot into an empty store.
 
     Returns:
-        The status of each log entry at the time of the snapshot. Pass it to `settle` once the
-        later entries are applied.
+        The status of each entry at the time of the snapshot. Pass it to `settle` once the later
+        entries are applied.
 
     Raises:
         Unreadable: The snapshot has this version but is malformed.
@@ -202,7 +200,7 @@ def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
 
 def settle(entry_store: EntryStore, basis: Basis) -> None:
     """
-    Rebuild the items written by log entries whose status has changed since the snapshot.
+    Rebuild the items written by entries whose status has changed since the snapshot.
 
     Apply the entries after the snapshot first, because a rebuild reads the whole log.
     """
@@ -225,7 +223,7 @@ def settle(entry_store: EntryStore, basis: Basis) -> None:
 
 
 def _possibly_changed(entry_store: EntryStore, basis: Basis) -> list[int]:
-    """Return the numbers of the log entries whose status (`Basis`) may have changed."""
+    """Return the numbers of the entries whose status (`Basis`) may have changed."""
     table, count = entry_store.table, len(basis.verdicts)
     found = {n for n in basis.parked | table.parked | table.adopted if n < count}
     pairs = ((basis.verdicts, table.verdicts[:count]), (basis.required, table.required[:count]))

@@ -34,10 +34,10 @@ Pages = tuple[tuple[int, bytes], ...]
 
 def dump(entry_store: EntryStore) -> tuple[Value, Pages]:
     """
-    Serialize the index of log entries for a snapshot; also return its newly filled disk pages.
+    Return the entry table for a snapshot, and its newly filled pages.
 
-    The index is None if any log is not a simple chain, as after a fork. The pages are considered
-    saved from now on. Cost: O(permission entries + logs + entries since the last call).
+    The table is None if a lane is not a plain chain, as after a fork. The pages are considered
+    saved from now on. Cost: O(authority entries + lanes + entries since the last call).
     """
     table, ledger = entry_store.table, entry_store.ledger
     lanes = [lane for key in ledger.lanes() if (lane := ledger.lane(*key)) is not None]
@@ -63,7 +63,7 @@ def restore(
     entry_store: EntryStore, found: Any, *, verdicts: bytes, required: bytes, adopted: int
 ) -> None:
     """
-    Restore a snapshot's index of log entries, and its grants, into an empty entry store.
+    Restore a snapshot's index of entries, and its grants, into an empty entry store.
 
     Raises:
         LookupError, TypeError, ValueError, AssertionError, FormError: The data is malformed.
@@ -123,11 +123,7 @@ def _restore_ledger(entry_store: EntryStore) -> None:
 
 
 def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
-    """
-    Return, by author, the sequence numbers of data log entries that are invalid or adopted.
-
-    An adopted entry is valid only because another member vouched for it.
-    """
+    """Return, by author, the seqs of data entries that are invalid or adopted."""
     others = (verdict for verdict in Verdict if verdict is not Verdict.COUNTS)
     found: dict[NodeKey, list[int]] = {}
     for n in sorted(table.adopted.union(*(_positions_of(table.verdicts, one) for one in others))):
@@ -137,11 +133,7 @@ def _invalid_or_adopted(table: EntryTable) -> dict[NodeKey, list[int]]:
 
 
 def _positions_of(column: bytearray, value: int) -> Iterator[int]:
-    """
-    Yield the indexes, from 1, at which *column* equals *value*; fastest if there are few.
-
-    *column* has one byte of metadata per log entry, such as its validity.
-    """
+    """Yield the entry numbers at which *column* equals *value*; fastest if there are few."""
     n = 0
     while (n := column.find(value, n + 1)) > 0:
         yield n

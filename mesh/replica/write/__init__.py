@@ -6,5 +6,6 @@ them. `writer` applies them to the open `group`, so that the next write sees the
 group into one signed entry at the end of the batch. Everything that can fail happens before the
 first change, so a request is atomic.
 
-LOCAL writes take a cheaper path: they are stored as `pending` rows, coalesced, and sealed later.
+Buffered writes take a cheaper path: they are stored as *rows* (`pending`), each in a *slot*,
+coalesced, and sealed later.
 """

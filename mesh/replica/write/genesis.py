@@ -38,11 +38,7 @@ META_JOIN_CHAIN: Final = "join_chain"
 
 
 def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> list[Record]:
-    """
-    Return the initial database records of the node that creates a mesh.
-
-    *genesis*, the mesh's first log entry, is stored as entry number *n*.
-    """
+    """Return the records of a founder's home, with the genesis at local number *n*."""
     return [
         PutEntry(n, genesis, (), own=True),
         PutMeta(META_MESH, genesis.id),
@@ -54,11 +50,7 @@ def founder_records(genesis: Entry, n: int, *, mesh_name: str, name: str) -> lis
 def member_records(
     ticket: Ticket, facts: TicketFacts, grant: Entry, n: int, *, name: str
 ) -> list[Record]:
-    """
-    Return the initial database records of a node that joins with an invitation ticket.
-
-    The mesh's first log entry is stored as entry number *n*.
-    """
+    """Return the records of a new member's home, with the genesis at local number *n*."""
     # Only the genesis can be stored yet. The chain's other entries lack their predecessors, so they
     # are kept as metadata until anti-entropy has filled the gaps.
     chain = tuple(entry.encode() for entry in (*facts.entries, grant))
@@ -76,12 +68,10 @@ def member_grant(
     ticket: Ticket, facts: TicketFacts, node_key: NodeKey, name: str, wall_ms: int
 ) -> Entry:
     """
-    Return the membership grant for *node_key*, signed with the key in an invitation ticket.
-
-    An invitation contains a temporary private key that is allowed to admit members.
+    Return the membership grant for *node_key*, signed with the ticket's join key.
 
     Raises:
-        Denied: The ticket's chain of grants does not allow it, so every peer would reject it.
+        Denied: The ticket's chain does not allow it, so every peer would reject it.
     """
     join = facts.grant
     mask = join.caveat(CAVEAT_CHILD_PERMS)

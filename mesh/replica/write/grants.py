@@ -51,11 +51,9 @@ def scopes_under(
     authority: Authority, nodes: Sequence[WorknodeId], store: Store
 ) -> tuple[Scope, ...] | None:
     """
-    Describe the subtrees that a new grant will cover, relative to its parent grant *authority*.
+    Return the scopes of a new grant on *nodes*, relative to its parent grant *authority*.
 
-    Each description (scope) has the path down from a subtree that the parent grant covers, so that
-    peers can verify containment without the tree. Paths follow the parents under which items were
-    created. None if a subtree is outside the parent grant.
+    Their steps follow origins, not later moves. None if a subtree is outside the parent grant.
     """
     scopes = []
     for node in nodes:
@@ -72,7 +70,7 @@ def scopes_under(
 
 
 def session_grant(authority: Authority, audience: NodeKey, session: bytes, name: str) -> Grant:
-    """Return a grant that gives an agent session its node's permissions, except delegation."""
+    """Return a grant that gives a session its node's permissions, except delegation."""
     order = sorted(enumerate(authority.scopes), key=lambda item: item[1])
     return Grant(
         audience=audience,
@@ -107,6 +105,6 @@ def revoked_by(ledger: Ledger, revocation: AuthorityEntry) -> str:
 
 
 def session_of(grant: Grant) -> bytes:
-    """Return the id of the agent session that a grant is restricted to; empty if there is none."""
+    """Return the id of the session that a grant is restricted to; empty if there is none."""
     caveat = grant.caveat(CAVEAT_SESSION)
     return caveat if isinstance(caveat, bytes) else b""

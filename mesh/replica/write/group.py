@@ -26,7 +26,7 @@ from mesh.replica.state.fold import Context
 
 @define
 class Group:
-    """A batch of local operations that are already applied, and will be signed as one log entry."""
+    """The already applied operations of an entry that is not signed yet."""
 
     facts: EntryInfo
     session: bytes
@@ -62,12 +62,7 @@ class Group:
         )
 
     def cite(self, dots: Sequence[Dot]) -> tuple[WireDot, ...]:
-        """
-        Encode local operation ids (*dots*) as (entry reference, operation index) pairs.
-
-        An entry reference is a position in this batch's list of other log entries' ids, or 0 for
-        the batch itself. Ids that are not in that list yet are appended to it.
-        """
+        """Convert local *dots* to their wire form, adding references to other entries as needed."""
         return tuple(sorted((self._reference(dot_entry(at)), dot_index(at)) for at in dots))
 
     def _reference(self, n: int) -> int:
@@ -81,7 +76,7 @@ class Group:
         return at
 
     def body(self) -> tuple[bytes, tuple[WorknodeId, ...]]:
-        """Encode the batch as a log entry's body. Also return the tree items that it affects."""
+        """Return the encoded body and the items that it touches."""
         data = build_data(
             self.ops, session=self.session, refs=tuple(self.refs), nheads=len(self.heads)
         )

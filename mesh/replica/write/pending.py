@@ -1,5 +1,5 @@
 """
-Pending LOCAL writes: durable, timestamped rows that are not replicated until sealed.
+Buffered writes: durable, timestamped rows that are not replicated until sealed.
 
 A row holds one register write, increment or append. A later write by the same session to the same
 register replaces it, and increments are summed, so ten progress reports a second cost one operation
@@ -39,7 +39,7 @@ _ROW_BYTES_MAX = TEXT_BYTES_MAX + 1024
 
 @frozen
 class Row:
-    """One buffered field write that is not in the log yet, with its timestamp and agent session."""
+    """One buffered write, with its timestamp and session."""
 
     session: str
     hlc: int
@@ -52,7 +52,7 @@ class Row:
 
     @property
     def coalescing_key(self) -> tuple[str, WorknodeId, CellKey]:
-        """The (agent session, tree item, field); buffered writes that share it are merged."""
+        """The (session, item, field); buffered writes that share it are merged."""
         return self.session, *self.cell
 
     def encode(self) -> bytes:
@@ -63,11 +63,7 @@ class Row:
         return encode((self.session, self.hlc, kind, write.node, write.ns, write.name, value))
 
     def operation(self, age: int) -> Op:
-        """
-        Convert this saved but not yet logged field write to an operation for a log entry.
-
-        *age* is the entry's timestamp minus the write's, so that the write keeps its original time.
-        """
+        """Return the row as an operation of an entry that is *age* newer than it."""
         match self.write:
             case SetRegister(node=node, ns=ns, name=name, value=value):
                 return Op(ops.OP_REGISTER, age, node, (), ops.Register(ns, name, value))
@@ -104,12 +100,7 @@ def decode_row(data: bytes) -> Row:
 
 @define
 class PendingRows:
-    """
-    The local writes that are saved on disk but not in the replicated log yet.
-
-    Each has an increasing row id (slot). Repeated writes to a field are merged here, so that they
-    cost one log operation.
-    """
+    """The buffered writes, by slot. Repeated writes to a field are merged into one operation."""
 
     rows: dict[int, Row] = field(factory=dict)
     next_slot: int = 1
@@ -136,10 +127,10 @@ class PendingRows:
 
     def schedule(self, slot: int, now_ms: int, *, is_soft: bool) -> None:
         """
-        Set the deadline by which a locally saved write must be appended to the replicated log.
+        Set the deadline by which a buffered write must be sealed.
 
-        *is_soft* marks an update of a task's progress field. It gets a later deadline, because
-        peers learn the value by gossip in the meantime.
+        *is_soft* marks a write of a task's progress. It gets a later deadline, because peers learn
+        the value by gossip in the meantime.
         """
         if is_soft:
             # Each has its own deadline, so a task that ends in time never needs an extra entry.
@@ -151,7 +142,7 @@ class PendingRows:
                 self.due_ms = now_ms + FLUSH_INTERVAL_MS
 
     def due(self, now_ms: int) -> set[WorknodeId] | None:
-        """Return the tree items whose buffered writes are due to enter the log; None means all."""
+        """Return the items whose buffered writes are due to enter the log; None means all."""
         for slot in list(takewhile(lambda slot: self.soft[slot] <= now_ms, self.soft)):
             del self.soft[slot]
         if not self.soft:
@@ -173,17 +164,13 @@ class PendingRows:
         return progress
 
     def load(self, stored: list[tuple[int, bytes]]) -> None:
-        """Load the saved but not yet logged writes from (row id, encoded write) pairs."""
+        """Load the stored rows."""
         for slot, data in stored:
             self._put(slot, decode_row(data))
             self.next_slot = slot + 1
 
     def add(self, row: Row) -> tuple[int, Row]:
-        """
-        Buffer a write for the log, merging it with the agent's last one to that field if it can.
-
-        Return the id of its database row (slot), and the write to store in that row.
-        """
+        """Merge or append a row. Return its slot and the row to store there."""
         if not isinstance(row.write, Append):
             for slot in self._by_node.get(row.write.node, ()):
                 old = self.rows[slot]
@@ -209,24 +196,19 @@ class PendingRows:
         self._by_node.setdefault(row.write.node, []).append(slot)
 
     def of_node(self, node: WorknodeId) -> list[Row]:
-        """Return the buffered writes to a tree item, oldest first."""
+        """Return the buffered writes to an item, oldest first."""
         return [self.rows[slot] for slot in self._by_node.get(node, ())]
 
     def nodes(self) -> Collection[WorknodeId]:
-        """Return the ids of the tree items that have buffered writes."""
+        """Return the items that have pending rows."""
         return self._by_node.keys()
 
     def touches(self, node: WorknodeId) -> bool:
-        """Whether a tree item has a buffered write that is not in the log yet."""
+        """Whether an item has a buffered write."""
         return node in self._by_node
 
     def has_startup_rows(self) -> bool:
-        """
-        Whether writes that the node's last run saved on disk are still kept out of the log.
-
-        They wait for a peer to confirm that they were not logged already, as they may have been if
-        the node was restored from a backup.
-        """
+        """Whether start-up rows still wait for a peer to confirm that the log lacks them."""
         return self.startup_until > 0 and min(self.rows, default=INT_MAX) <= self.startup_until
 
     def last_hlc(self) -> int:
@@ -241,12 +223,10 @@ class PendingRows:
         self, *, with_startup_rows: bool, only: Collection[WorknodeId] | None = None
     ) -> list[tuple[int, Row]]:
         """
-        Remove and return the buffered writes to append to the log: all, or those to items *only*.
+        Remove all rows, or those of *only*: start-up rows first, then by session and slot.
 
-        Writes left by the node's last run, which may be duplicates after a backup restore, come
-        first, and only if *with_startup_rows* is set. Otherwise they stay, together with later
-        writes to the same fields, to keep timestamp order. The rest is sorted by agent session,
-        then by row id (slot).
+        Start-up rows are included only if *with_startup_rows*. Otherwise they stay, with later
+        writes to the same keys, because each key must be appended in timestamp order.
         """
         until = self.startup_until
         slots = self.rows if only is None else [s for n in only for s in self._by_node.get(n, ())]
@@ -261,11 +241,7 @@ class PendingRows:
         return sorted(drained, key=lambda item: (item[0] > until, item[1].session, item[0]))
 
     def sealed(self, entry_id: bytes, slots: Sequence[int]) -> list[Record]:
-        """
-        Return the database changes that delete buffered writes now contained in a log entry.
-
-        They must be committed together with that entry.
-        """
+        """Return the records to commit with the entry made from these rows."""
         records: list[Record] = [DeletePending(tuple(slots))]
         if min(slots) <= self.startup_until:
             assert max(slots) <= self.startup_until, "start-up writes get a separate entry"
@@ -276,7 +252,7 @@ class PendingRows:
         return records
 
     def drop(self, slots: list[int]) -> None:
-        """Remove the buffered writes with these database row ids (*slots*) from memory."""
+        """Discard the rows in these slots from memory."""
         for slot in slots:
             node = self.rows.pop(slot).write.node
             self.soft.pop(slot, None)

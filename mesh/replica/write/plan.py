@@ -76,7 +76,7 @@ def _checked_value(name: str, value: Value) -> None:
 
 
 def size_of(write: Write) -> int:
-    """Return how many bytes a write contributes to the size of a log entry."""
+    """Return how many bytes a write contributes to the size of an entry."""
     return len(encode(tuple(getattr(write, name) for name in type(write).__match_args__)))
 
 
@@ -89,7 +89,7 @@ class Planner:
     #: `H16(session, name)`; empty for the node's default session.
     session: bytes = b""
     created: list[WorknodeId] = field(factory=list)
-    #: The origins of the Worknodes that this request creates.
+    #: The origins of the items that this request creates.
     fresh: dict[WorknodeId, Origin] = field(factory=dict)
     task_ops: TaskOpPlanner = field(init=False)
     #: Whether task operations also write the resulting status.
@@ -114,7 +114,7 @@ class Planner:
 
         Raises:
             UsageError: A name, key, position or value is out of range.
-            NotFound: A write names a tree item that does not exist on this node.
+            NotFound: A write names an item that does not exist on this node.
             Precondition: A write moves the root, or moves an item under itself.
             BackPressure: The tree would be deeper than `TREE_DEPTH_MAX`.
         """
@@ -155,11 +155,7 @@ class Planner:
         return operations, _DOT_BYTES * (len(cited) + len(writes)) + _REFERENCE_BYTES * len(entries)
 
     def origin_of(self, node: WorknodeId) -> Origin | None:
-        """
-        Return an item's original parent and the unique bytes (key) from which its id was derived.
-
-        The item may be one that this request creates. None if it is unknown.
-        """
+        """Return the origin of *node*, which this request may be creating; None if unknown."""
         return self.fresh.get(node) or self.store.origins.get(node)
 
     def _check_create(self, write: Create) -> None:
@@ -208,12 +204,7 @@ class Planner:
             )
 
     def identify(self, write: Create) -> tuple[WorknodeId, Origin]:
-        """
-        Return the id of the tree item that a write creates, and the inputs hashed to get it.
-
-        Those (the origin) are the parent's id and a key: bytes chosen by the caller, or else the
-        author's public key plus a nonce.
-        """
+        """Return the id and origin of the item that a write creates."""
         if write.shared_key is not None:
             origin = Origin(write.parent, CLASS_SHARED, write.shared_key)
         else:
@@ -222,7 +213,7 @@ class Planner:
         return worknode_id(origin.parent, origin.key_class, origin.key), origin
 
     def operation(self, write: Write, cite: Citer, hlc: int = 0) -> Op | None:
-        """Convert a validated write to an operation of a log entry dated *hlc*; None if no-op."""
+        """Convert a validated write to an operation of an entry dated *hlc*; None if no-op."""
         match write:
             case Create():
                 return self._create(write)

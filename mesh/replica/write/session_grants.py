@@ -47,7 +47,7 @@ MEMBERSHIPS_MAX: Final = 16
 
 
 def _is_confined(issued: AuthorityEntry) -> bool:
-    """Whether an agent session's grant covers less of the tree than its node's grant."""
+    """Whether a session's grant covers less of the tree than its node's grant."""
     return (
         issued.under is not None
         and issued.confers is not None
@@ -57,9 +57,9 @@ def _is_confined(issued: AuthorityEntry) -> bool:
 
 def _has_role(issued: AuthorityEntry) -> bool:
     """
-    Whether a node's grant to one of its local agents withholds any of the node's permissions.
+    Whether a session's grant withholds any of its node's permissions.
 
-    The permission to delegate is not counted, because agents do not get it by default.
+    The permission to delegate is not counted, because sessions do not get it by default.
     """
     if issued.under is None or issued.confers is None:
         return False
@@ -68,7 +68,7 @@ def _has_role(issued: AuthorityEntry) -> bool:
 
 @define
 class SessionGrants:
-    """Chooses the grant that authorizes each write by this node or one of its agent sessions."""
+    """Chooses the grant that authorizes each write by this node or one of its sessions."""
 
     entry_store: EntryStore
     author: NodeKey
@@ -87,31 +87,27 @@ class SessionGrants:
         self._ticket = SeedSigner(seed).public if seed else b""
 
     def tip(self, lane: int) -> tuple[int, bytes]:
-        """Return the last (sequence number, entry id) of this node's permission or data log."""
+        """Return the last (seq, entry id) of one of this node's lanes."""
         own_log = self.entry_store.ledger.lane(self.author, lane)
         return own_log.tip if own_log is not None else (0, self.entry_store.ledger.mesh_id)
 
     def has_forked(self, lane: int) -> bool:
-        """Whether this node's permission or data log has forked, which invalidates new entries."""
+        """Whether one of this node's lanes has forked, which invalidates new entries."""
         own_log = self.entry_store.ledger.lane(self.author, lane)
         return own_log is not None and own_log.fork_seq is not None
 
     def end_reason(self, lane: int) -> str:
-        """
-        Return why peers accept no more entries in one of this node's logs; empty if they do.
-
-        *lane* selects the log: that of permission changes, or that of writes to items.
-        """
+        """Return why peers accept no more entries in one of this node's lanes; empty if they do."""
         if lane == LANE_DATA:
             return ENDED if self.entry_store.ledger.end(self.author, lane) is not None else ""
         return FULL if self.tip(lane)[0] >= self.entry_store.ledger.authority_seq_max else ""
 
     def stamp_ms(self, now: Now) -> int:
-        """Return the millisecond part of the HLC timestamp that a new log entry would get."""
+        """Return the millisecond part of the HLC timestamp that a new entry would get."""
         return milliseconds(max(self.entry_store.clock.last + 1, now.wall_ms << COUNTER_BITS))
 
     def candidates(self, session: bytes, now: Now) -> list[Authority]:
-        """Return the grants that an agent session can write under now: its own, then the node's."""
+        """Return the grants that a session can write under now: its own, then the node's."""
         return list(self._unexpired(session, now))
 
     def _unexpired(self, session: bytes, now: Now) -> Iterator[Authority]:
@@ -132,16 +128,16 @@ class SessionGrants:
                 yield candidate
 
     def has_full_scope(self, session: bytes) -> bool:
-        """Whether an agent session has a grant that covers as much of the tree as its node's."""
+        """Whether a session has a grant that covers as much of the tree as its node's."""
         return any(not _is_confined(issued) for issued in self._of_session(session))
 
     def _of_node(self) -> Iterator[Authority]:
         """
-        Yield the valid grants to this node itself, as opposed to its agent sessions.
+        Yield the valid grants to this node itself, as opposed to its sessions.
 
-        The grant from its invitation ticket comes first, then the others in arrival order, so that
-        the node does not depend on a grant that another member controls. They are produced lazily,
-        because any member can issue more.
+        The grant from its ticket comes first, then the others in arrival order, so that the node
+        does not depend on a grant that another member controls. They are produced lazily, because
+        any member can issue more.
         """
         self._index_new_grants()
         granted = self.entry_store.ledger.grants_held(self.author)
@@ -153,7 +149,7 @@ class SessionGrants:
         )
 
     def _of_session(self, session: bytes) -> Sequence[AuthorityEntry]:
-        """Return the grants that this node has issued to one of its agent sessions."""
+        """Return the grants that this node has issued to one of its sessions."""
         self._index_new_grants()
         return self._sessions.get(session, ())
 
@@ -186,8 +182,8 @@ class SessionGrants:
         Return the id of the grant that proves this node's membership to peers; empty if none.
 
         Any member can issue a short-lived or narrow grant to this key, so the one that lasts
-        longest is chosen; a tie goes to the one from its invitation. Cost: O(1) until the valid
-        grants change.
+        longest is chosen; a tie goes to the one from its ticket. Cost: O(1) until the valid grants
+        change.
         """
         counting = self.entry_store.ledger.grants_to(self.author)
         if counting is not self._presented_from:
@@ -213,9 +209,7 @@ class SessionGrants:
         self, draft: Sequence[Op], session: bytes, now: Now, *, origins: Origins, ahead: int = 0
     ) -> Authority:
         """
-        Return a grant of this node or agent session that permits all operations in *draft*.
-
-        It must still permit them if *ahead* other log entries are appended first.
+        Return a grant of this node or session that covers *draft*, even *ahead* entries later.
 
         Raises:
             Denied: There is none. The message gives the reason for the last grant tried.
@@ -282,7 +276,7 @@ class SessionGrants:
 
     def needed_grant(self, under: Authority, session: bytes, name: str, now: Now) -> Grant | None:
         """
-        Return the grant to issue to a named agent session, delegated from the node's (*under*).
+        Return the grant to issue to a named session, delegated from the node's grant *under*.
 
         None if the session needs no grant of its own, or none can be issued.
 
@@ -311,11 +305,7 @@ class SessionGrants:
         return grant
 
     def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:
-        """
-        Whether this node may now issue *grant* as a delegation of its own grant *under*.
-
-        This checks the restrictions of *under* and of the grants from which that was delegated.
-        """
+        """Whether the caveats of the whole chain of *under* allow issuing *grant* now."""
         seq, prev = self.tip(LANE_AUTHORITY)
         hlc = self.stamp_ms(now) << COUNTER_BITS
         header = Header(

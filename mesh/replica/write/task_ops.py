@@ -22,7 +22,7 @@ from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Ta
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import COMPLETED, LOST, Step, TaskState
 
-#: Converts local operation ids (dots) to their wire form, ascending.
+#: Converts local dots to their wire form, ascending.
 Citer = Callable[[Sequence[Dot]], tuple[WireDot, ...]]
 
 #: The reasons for a claim's end after which its work may still be delivered.
@@ -32,9 +32,9 @@ _LATE: Final = frozenset({LOST, "taken over", "released", "freed", COMPLETED})
 @define
 class TaskOpPlanner:
     """
-    Validates a request's task claims, releases and results, and converts them to operations.
+    Validates a request's claims, releases and results, and converts them to operations.
 
-    *session* is the hash of the agent session's name; empty for the node's default session.
+    *session* is the session's id; empty for the node itself.
     """
 
     store: Store
@@ -45,13 +45,13 @@ class TaskOpPlanner:
     #: Claims and results that its status writes undo.
     undone: set[Dot] = field(factory=set)
     #: Whether a status write targets a task that has been claimed. Such a task's status comes from
-    #: its claim history, which ignores pending LOCAL writes.
+    #: its claim history, which ignores buffered writes.
     is_on_claimed: bool = False
     #: Whether it takes a task from another node, which needs APPROVE.
     overrides: bool = False
 
     def undoes(self, n: int) -> bool:
-        """Whether a status write in this request undoes a claim or result in log entry *n*."""
+        """Whether a status write in this request undoes a claim or result in entry *n*."""
         return any(dot_entry(at) == n for at in self.undone)
 
     def check(self, write: TaskWrite) -> None:
@@ -99,7 +99,7 @@ class TaskOpPlanner:
             )
 
     def is_own(self, claim: Step) -> bool:
-        """Whether the agent session that makes this request also made the task claim *claim*."""
+        """Whether this session made *claim*."""
         author = self.store.order(dot_entry(claim.at))[0]
         return author == self.author and claim.session == self.session
 
@@ -154,8 +154,8 @@ class TaskOpPlanner:
         """
         Return a write of a task's status field, to follow a claim, release or result of the task.
 
-        *index* is that operation's position in the same log entry. Nodes of older versions read
-        only the status field, not claims and results.
+        *index* is that operation's position in the same entry. Nodes of older versions read only
+        the status field, not claims and results.
         """
         status = self.store.task_state(node).status
         return Op(ops.OP_REGISTER, 0, node, ((0, index),), ops.Register(*STATUS, status))

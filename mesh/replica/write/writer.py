@@ -1,5 +1,5 @@
 """
-The writer: appends to this node's data and authority logs, and stores pending LOCAL writes.
+The writer: appends to this node's lanes, and stores buffered writes.
 
 It plans a request, finds a grant that covers it, and applies it to the open group, the batch of
 writes that will become one entry. *Sealing* the group adds a fresh timestamp, a header and a
@@ -56,7 +56,7 @@ SUBMIT_BYTES_MAX: Final = 128 * 1024
 @frozen
 class Submitted:
     """
-    The result of a write request, once durable: created item ids, timestamp and log entry id.
+    The result of a write request, once durable: created item ids, timestamp and entry id.
 
     `entry` is empty for buffered writes and no-ops.
     """
@@ -68,11 +68,7 @@ class Submitted:
 
 @define
 class Writer:
-    """
-    Turns local writes into this node's signed log entries.
-
-    It does no I/O: storage and replies are returned as effects.
-    """
+    """Turns local writes into this node's entries. Storage and replies are effects."""
 
     entry_store: EntryStore
     signer: Signer
@@ -95,7 +91,7 @@ class Writer:
 
     def submit(self, request: Submit, now: Now) -> list[Effect]:
         """
-        Apply one agent session's writes immediately, and reply once they are durable.
+        Apply one session's writes immediately, and reply once they are durable.
 
         Raises:
             LocalError: The request was rejected, and nothing was changed.
@@ -150,11 +146,7 @@ class Writer:
         return effects
 
     def write_barrier(self, lane: int = LANE_DATA) -> str:
-        """
-        Return why this node must not append to its permission or data log (*lane*), or "".
-
-        Whether that log has forked is not checked.
-        """
+        """Return why this node must not append to *lane*, or "". Forks are not checked."""
         return self.blocked or self.session_grants.end_reason(lane)
 
     def may_write(self, lane: int) -> None:
@@ -182,10 +174,9 @@ class Writer:
         self, authority: Authority, session: bytes, writes: int, size: int, now: Now
     ) -> list[Effect]:
         """
-        Ensure that a batch is open to collect an agent's next writes into one log entry.
+        Ensure that a group with room for these writes is open for the grant and session.
 
-        An entry has one agent *session* and cites one signed permission (*authority*). If the open
-        batch has different ones, or too little room, it is first signed and appended to the log.
+        An open group with a different grant or session, or too little room, is sealed first.
         """
         effects: list[Effect] = []
         if self.group is not None and not self.group.fits(authority, session, writes, size):
@@ -219,7 +210,7 @@ class Writer:
     # -- sealing --------------------------------------------------------------------------------
 
     def seal(self) -> list[Effect]:
-        """Sign the open batch of writes, if any, as one log entry; persist it, then reply."""
+        """Seal the open group, if any, as one entry; persist it, then reply."""
         group, self.group = self.group, None
         if group is None:
             return []
@@ -303,15 +294,15 @@ class Writer:
         )
 
     def _overlays(self, request: Submit) -> set[WorknodeId]:
-        """Return the tree items that a request writes to and that have buffered writes."""
+        """Return the items in the request that have pending rows."""
         nodes = (w.parent if isinstance(w, Create) else w.node for w in request.writes)
         return set(filter(self.pending.touches, nodes))
 
     def _entries_ahead(self, request: Submit) -> int:
         """
-        Return a worst-case estimate of the log entries appended before this request's own.
+        Return a worst-case estimate of the entries appended before this request's own.
 
-        These are the open batch and, if the request touches an item with buffered writes, one entry
+        These are the open group and, if the request touches an item with buffered writes, one entry
         for each buffered write.
         """
         rows = len(self.pending) if self._overlays(request) else 0
@@ -325,12 +316,10 @@ class Writer:
         only: Collection[WorknodeId] | None = None,
     ) -> list[Effect]:
         """
-        Append buffered writes to the log with their timestamps: all, or those to items *only*.
+        Seal the buffered writes with their timestamps: all, or those to the items *only*.
 
-        Writes left by the node's last run may be duplicates if it was restored from a backup.
-        Unless *with_startup_rows* is set, they wait until a peer shows that it has no entries of
-        this node that are missing locally. If it is set, they get separate entries, marked for a
-        later duplicate check.
+        Start-up rows wait for a peer's report unless *with_startup_rows* is set. They then get
+        separate entries, marked for a later duplicate check.
         """
         if self.write_barrier():
             self.pending.unschedule()
@@ -380,7 +369,7 @@ class Writer:
 
     def issue_grant(self, request: IssueGrant, now: Now) -> tuple[list[Effect], bytes]:
         """
-        Sign a grant and append it to this node's log. Return the I/O actions and the grant's id.
+        Sign a grant and append it to this node's log. Return the effects and the grant's id.
 
         Raises:
             Denied: No grant of this node can delegate these permissions.
@@ -421,11 +410,7 @@ class Writer:
         return effects, entry.id
 
     def open_session(self, under: Authority, name: str, now: Now) -> tuple[Authority, list[Effect]]:
-        """
-        Issue a named local agent its own grant, delegated from the node's (*under*), if needed.
-
-        Return the grant to write under, and the I/O actions that store a new one.
-        """
+        """Return a named session's authority under *under*, and any effects of issuing it."""
         known = is_detected(name)  # Detected sessions are unbounded in number.
         grant = (
             None if known else self.session_grants.needed_grant(under, session_id(name), name, now)
@@ -436,12 +421,7 @@ class Writer:
         return self.entry_store.ledger.authority(grant_id, self.author) or under, effects
 
     def pin(self, rows: Sequence[PinRow], leaf: bytes, now: Now) -> list[Effect]:
-        """
-        Append signed statements (pins) that name the latest genuine entry of other authors' logs.
-
-        If such a log forks into two conflicting versions, replicas keep the branch that contains
-        the named entry.
-        """
+        """Append a pin of the tips *rows*, which selects those branches if the lanes fork."""
         ordered = sorted(rows, key=lambda row: row.author)
         effects: list[Effect] = []
         for at in range(0, len(ordered), PIN_ROWS_MAX):
@@ -453,11 +433,6 @@ class Writer:
 
 
 def _with_entry_id(item: tree.Move[WorknodeId], entry_id: bytes) -> tree.Move[WorknodeId]:
-    """
-    Fill in the log entry id, known only after signing, in a tree move's sort key.
-
-    All replicas apply moves of items in the order of that key (timestamp, author, sequence number,
-    entry id, index), so that concurrent moves resolve the same way.
-    """
+    """Return a move with its final order key, once its entry has an id."""
     hlc, author, seq, _, index = item.key
     return tree.Move((hlc, author, seq, entry_id, index), item.child, item.parent, item.meta)
