@@ -1,8 +1,7 @@
 """
-Find completed tasks that lack a required approval, as far as the materialized state shows.
+Approvals that a completed task lacks, as far as the materialized state shows.
 
-Whether a gate (a required check or review) applies to a task also depends on the log; see
-`mesh.replica.enforcement`.
+Whether a gate applies to the task also depends on the log; see `mesh.replica.enforcement`.
 """
 
 from __future__ import annotations
@@ -29,11 +28,7 @@ from mesh.worknode.task_state import TaskState
 
 
 class UnmetGates(NamedTuple):
-    """
-    The required checks or reviews (gates) for which a finished task has no approval.
-
-    `hlc` and `dot` are the timestamp and id of the write that submitted or completed the task.
-    """
+    """Gates that lack a verdict, and the timestamp and dot of the task's delivery or completion."""
 
     gates: list[Gate]
     hlc: int
@@ -42,10 +37,9 @@ class UnmetGates(NamedTuple):
 
 def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
     """
-    Return the mandatory checks or reviews (gates) that a task's result has not passed.
+    Return the enforced gates that predate a task's result and lack a verdict.
 
-    Only enforced gates that were defined before the result are considered. Returns None if there
-    are none, or if they were overridden.
+    Returns None if there are none, or if they were overridden.
     """
     record = store.worknodes.get(task_id)
     if record is None:
@@ -75,11 +69,7 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
 
 
 def verdicts_required_by(gate: Gate) -> list[Verdict]:
-    """
-    Return the approvals that a task's completion check (gate) requires.
-
-    `attested` comes from an agent that ran the automated checks, and `reviewed` from a person.
-    """
+    """Return the verdicts that a gate requires: `attested` (validator), `reviewed` (person)."""
     needs: dict[Verdict, bool] = {ATTESTED: gate.needs_check, REVIEWED: gate.needs_person}
     return [name for name, is_needed in needs.items() if is_needed]
 

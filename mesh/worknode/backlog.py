@@ -65,11 +65,7 @@ _PARKED: Final = {
 
 
 class GateEnforcement(Protocol):
-    """
-    The interface through which the backlog learns which completed tasks lack approval.
-
-    `mesh.replica.enforcement` implements it, because the check needs the log.
-    """
+    """The backlog's view of `mesh.replica.enforcement`, which needs the log."""
 
     def is_unapproved(self, task_id: WorknodeId) -> bool: ...
     def stale(self) -> Collection[WorknodeId]: ...
@@ -77,7 +73,7 @@ class GateEnforcement(Protocol):
 
 @define
 class ClaimIndex:
-    """An index of the currently claimed tasks, by the mesh node that claimed them."""
+    """An index of the currently claimed tasks, by the node that claimed them."""
 
     order: EntryOrder
     #: The most recent claims, in order of arrival.
@@ -106,11 +102,11 @@ class ClaimIndex:
         return self.order(dot_entry(claim.at))[0]
 
     def authors(self) -> set[NodeKey]:
-        """Return the keys of the mesh nodes that currently have a claim on any task."""
+        """Return the keys of the nodes that currently have a claim on any task."""
         return {author for author, tasks in self._held.items() if tasks}
 
     def tasks(self, authors: Collection[NodeKey] | None) -> Iterator[WorknodeId]:
-        """Yield the tasks claimed by the mesh nodes *authors* (all if None), in any order."""
+        """Yield the tasks claimed by the nodes *authors* (all if None), in any order."""
         if authors is None:
             authors = self._held
         for author in authors:
@@ -118,7 +114,7 @@ class ClaimIndex:
 
     def sessions(self, author: NodeKey) -> Mapping[bytes, int]:
         """
-        Map each agent session with a claim on mesh node *author* to its latest claim time.
+        Map each session with a claim on node *author* to its latest claim time.
 
         Times are in ms. Cost: O(the node's claimed tasks) after each claim by it, otherwise O(1).
         """
@@ -188,7 +184,7 @@ class Backlog:
         self._changed.update(self.store.unfinished())
 
     def row(self, node: WorknodeId) -> Row | None:
-        """Return the scheduling data (`Row`) of a tree item; None if it does not exist."""
+        """Return the row of an item; None if it does not exist."""
         return self._rows.get(node) or self._read(node)
 
     def priority(self, node: WorknodeId) -> int:
@@ -295,7 +291,7 @@ class Backlog:
         """
         Return the default task lifetime in seconds that applies to the task *node*, or None.
 
-        It is the `expires_after` of the nearest enclosing task queue (swarm) that sets one.
+        It is the `expires_after` of the nearest enclosing swarm that sets one.
         """
         # A validation subtask does not expire by default: the work it checks was submitted in time.
         if not self._expiring or checked_task(self.store, node) is not None:
@@ -331,13 +327,13 @@ class Backlog:
         return sorted(at for at in live if at == self.store.root or self._is_in_tree(at))
 
     def claimed(self, authors: Collection[NodeKey] | None = None) -> list[WorknodeId]:
-        """Return the unarchived tasks claimed by these mesh nodes (or any), most urgent first."""
+        """Return the unarchived tasks claimed by these nodes (or any), most urgent first."""
         self.refresh()
         return sorted(filter(self._is_in_tree, self.claims.tasks(authors)), key=self._rank)
 
     def claims_of(self, author: NodeKey) -> dict[WorknodeId, Step]:
         """
-        Return a mesh node's current claims on unarchived tasks, the most urgent task first.
+        Return a node's current claims on unarchived tasks, the most urgent task first.
 
         This reads only the index. Reading each task's state from the store would deserialize it.
         """
@@ -351,7 +347,7 @@ class Backlog:
         return None if row is None else row.holder
 
     def holders(self) -> set[NodeKey]:
-        """Return the keys of the mesh nodes that currently have a claim on any task."""
+        """Return the nodes that hold tasks."""
         self.refresh()
         return self.claims.authors()
 
@@ -367,16 +363,12 @@ class Backlog:
         return sorted(self._with_rules)
 
     def regions(self) -> list[str]:
-        """Return the location labels (regions) that may have ready tasks; "" is unlabelled."""
+        """Return the regions that may have ready tasks; "" stands for none."""
         self.refresh()
         return sorted(name for name, order in self._order.items() if order)
 
     def region(self, node: WorknodeId) -> str:
-        """
-        Return where a task should run: its own or its nearest ancestor's region label.
-
-        Returns an empty string if none has one. Cost: O(depth).
-        """
+        """Return the task's own or inherited region; empty if it has none. Cost: O(depth)."""
         above: WorknodeId | None = node
         while above is not None and (row := self.row(above)) is not None:
             if row.region:
@@ -419,11 +411,7 @@ class Backlog:
         return sorted(filter(self._is_in_tree, self._goals))
 
     def parked(self, *stages: Stage) -> list[WorknodeId]:
-        """
-        Return the tasks in one of the lifecycle *stages*, the most urgent first.
-
-        Only tasks that await review, merging (landing) or a person's answer are indexed.
-        """
+        """Return the tasks that await review, landing or an answer, the most urgent first."""
         self.refresh()
         found = (node for node in self._parked if self._rows[node].parked in stages)
         return sorted(filter(self._is_in_tree, found), key=self._rank)
@@ -586,7 +574,7 @@ class Backlog:
 
     def refresh(self, most: int = sys.maxsize) -> bool:
         """
-        Update the index for up to *most* changed tree items; return whether none remain.
+        Update the index for up to *most* changed items; return whether none remain.
 
         Cost: O(changed items and their dependants), about 0.1 ms each.
         """
@@ -640,8 +628,8 @@ class Backlog:
         """
         Return the tasks whose urgency or readiness may change because an item has changed.
 
-        *old* and *new* are the item's scheduling data. Tasks that must be read again from the store
-        are queued for `refresh`.
+        *old* and *new* are its rows. Tasks that must be read again from the store are queued for
+        `refresh`.
         """
         # Its dependants may be ready now, and its dependencies may be less urgent.
         affected = {node, *self._waiting.get(node, ()), *self._tasks_below.get(node, ())}

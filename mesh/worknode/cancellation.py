@@ -56,7 +56,7 @@ def is_landed_despite_cancellation(store: Store, task_id: WorknodeId) -> bool:
 
 
 def _incidental_entries(record: Worknode) -> set[int]:
-    """Return the log entries that release a claim on the task, deliver it or ask about it."""
+    """Return the entries that release a claim on the task, deliver it or ask about it."""
     dots = [step.at for step in record.steps if step.code == OP_RELEASE]
     if isinstance(delivered := record.cells.get((NS_PLAIN, DELIVERED_ATTEMPTS, SET)), DotCell):
         dots += delivered.dots

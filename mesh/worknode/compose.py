@@ -58,7 +58,7 @@ _EMPTY_READER: Final = FieldReader({}, ())
 
 @frozen
 class Composed:
-    """The id of a new tree item, and the writes that create it with its initial fields."""
+    """The writes that create an item with its fields, and its id."""
 
     node: WorknodeId
     writes: tuple[Write, ...]
@@ -66,7 +66,7 @@ class Composed:
 
 def shared_key(text: str) -> bytes:
     """
-    Convert a user's idempotency key (`--key`) to the bytes from which an item's id is derived.
+    Convert a user's idempotency key (`--key`) to a shared origin key.
 
     Creating an item with the same parent and key always gives the same item, on any node. A key
     that is too long is hashed.
@@ -97,15 +97,14 @@ def field_of(
     warn: Callable[[str], None] | None = None,
 ) -> Field:
     """
-    Return the definition of the field *name* in the item type *kind*.
+    Return the definition of the field *name* in *kind*.
 
-    If the type accepts custom fields, an undeclared one gets the CRDT type *unknown*. An undeclared
-    name that resembles a declared one is probably a typo, unless the item already has that field
-    (*existing*) or it is written `new:NAME`. With *warn*, a typo is reported there and accepted.
+    In an open kind, an undeclared field gets the CRDT type *unknown*. An undeclared name that
+    resembles a declared one is probably a typo, unless the item already has that field (*existing*)
+    or it is written `new:NAME`. With *warn*, a typo is reported there and accepted.
 
     Raises:
-        UsageError: The type accepts no custom fields, the name is invalid, or it is a typo and
-            *warn* is None.
+        UsageError: The kind is closed, the name is invalid, or it is a typo and *warn* is None.
     """
     known = kind.field(name)
     if warn is not None and known is None and name in _SETTINGS:
@@ -164,13 +163,13 @@ def create_writes(
     after: Iterable[WorknodeId] = (),
 ) -> Composed:
     """
-    Return the id of a new tree item, and the validated writes that create it.
+    Return the id of a new item, and the validated writes that create it.
 
     Args:
-        parsing: The item types, current time and name resolution for this request.
-        author: The creating mesh node; with *nonce* it is part of the id.
+        parsing: The kinds, current time and name resolution for this request.
+        author: The creating node; with *nonce* it is part of the id.
         parent: The parent at creation, which is permanently part of the id.
-        kind: The item's type, which must be defined.
+        kind: The item's kind, which must be defined.
         title: One non-empty line.
         fields: Initial values. A set is a list, or a text with commas between the members.
         key: An idempotency key: the same parent and key always give the same item.
@@ -179,7 +178,7 @@ def create_writes(
         after: The item's dependencies.
 
     Raises:
-        LocalError: A value is invalid, or the item type is not defined.
+        LocalError: A value is invalid, or the kind is not defined.
     """
     known = parsing.registry.known(kind)
     if key is not None:
@@ -237,11 +236,11 @@ def update_writes(
     reader: FieldReader = _EMPTY_READER,
 ) -> tuple[Write, ...]:
     """
-    Return the validated writes that change the fields of a tree item.
+    Return the validated writes that change the fields of an item.
 
     Args:
-        parsing: The item types, current time and name resolution for this request.
-        kind: The item's type, which need not be defined on this replica.
+        parsing: The kinds, current time and name resolution for this request.
+        kind: The item's kind, which need not be defined on this replica.
         node: The item's id.
         set: New values. None unsets a field, as does an empty text unless it is a text field. For a
             set, these become its only members.

@@ -34,11 +34,11 @@ class Tally:
     concurrent: int = 0
 
     def plus(self, other: Tally) -> Tally:
-        """Return the sum of these counts of total and concurrent field changes and *other*."""
+        """Return the sum of two tallies."""
         return Tally(self.changes + other.changes, self.concurrent + other.concurrent)
 
     def to_value(self) -> Value:
-        """Encode the counts of total and concurrent field changes as a storable value."""
+        """Encode the tally as a cell value."""
         return (TAG_LIST, self.changes, self.concurrent)
 
     @classmethod
@@ -51,7 +51,7 @@ class Tally:
 
 
 def tally_of(store: Store, node: WorknodeId, name: str) -> Tally:
-    """Return how often one field of a tree item was changed, and how often concurrently."""
+    """Return how often one field of an item was changed, and how often concurrently."""
     cell = store.cell(node, (NS_PLAIN, TALLY_PREFIX + name, MULTI))
     values = [value for _, value in cell.dots.values()] if isinstance(cell, DotCell) else []
     if not values:
@@ -86,9 +86,9 @@ def tally_write(
 
 def tally_with_siblings(store: Store, node: WorknodeId, name: str) -> Tally:
     """
-    Return a field's counts of total and concurrent changes, summed over similar items.
+    Return a field's tally, summed over *node* and similar items.
 
-    These are the item *node* and those of its last `SIBLINGS_MAX` siblings that have its type.
+    These are those of its last `SIBLINGS_MAX` siblings that have its kind.
     """
     total, creation = tally_of(store, node, name), store.creation(node)
     parent = store.parent(node)

@@ -145,11 +145,9 @@ def _hold_on(record: Worknode, document: Json) -> Hold | None:
 
 def verdict_on(record: Worknode, name: Verdict, document: Json) -> bool | None:
     """
-    Return whether the submitted result *document* of a task was approved or rejected.
+    Return whether the verdict *name* approves the result *document*; None if there is none on it.
 
-    *name* selects the decision: that of the automated checks (`attested`), of a person
-    (`reviewed`), or to skip both (`override`). True is approved, False is rejected, and None means
-    that this submission has no such decision.
+    *name* is `attested` for a validator's, `reviewed` for a person's, or `override` to skip both.
     """
     verdict = _register(record, NS_APPROVAL, name)
     if not isinstance(verdict, dict) or verdict.get("delivered") != document:

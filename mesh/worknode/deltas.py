@@ -47,11 +47,10 @@ _FieldOp: TypeAlias = Register | MultiValue | SetAdd | SetRemove | Increment | A
 @frozen
 class Fields:
     """
-    The CRDT state of the fields of all tree items, or a delta to that state.
+    A field state or a delta: one map per field type, keyed by (item id, namespace, name).
 
-    There is one map per CRDT type, keyed by (item id, namespace, field name). `Fields()` is the
-    empty state (bottom). Each field has its own causal context, so an operation cannot remove a
-    value from another field, whichever operation ids it cites.
+    `Fields()` is bottom. Each field has its own causal context, so an operation cannot remove a
+    value from another field, whichever dots it cites.
     """
 
     registers: GMap[LWWRegister] = GMap(LWWRegister())
@@ -73,15 +72,15 @@ class Fields:
 
 def entry_deltas(entry: Entry, ancestors: Sequence[bytes]) -> dict[int, Fields]:
     """
-    Return the CRDT delta of each field operation in a signed log entry, by operation index.
+    Return the delta of each field operation in an entry, by operation index.
 
     The join of these deltas is the entry's whole effect on fields. Creates, moves and task
     operations have no delta. Neither do the operations that every replica ignores: malformed ones,
     those with a negative timestamp, and those that cite an entry before the author's first.
 
     Args:
-        entry: An entry of an author's data log.
-        ancestors: The ids of all earlier entries of that log, oldest first.
+        entry: An entry of a data lane.
+        ancestors: The ids of all earlier entries of that lane, oldest first.
 
     Raises:
         FormError: The entry's body is malformed.
@@ -105,7 +104,7 @@ def entry_deltas(entry: Entry, ancestors: Sequence[bytes]) -> dict[int, Fields]:
 
 @frozen
 class _Event:
-    """The identity (log entry and index within it) and timestamp of one operation."""
+    """The identity and timestamp of one operation."""
 
     entry: Entry
     index: int

@@ -65,11 +65,7 @@ def distinct_alternates(record: Worknode, task_state: TaskState) -> list[Step]:
 
 
 def _lasted_ms(record: Worknode, claim: Step) -> int:
-    """
-    Return the time in ms from a claim that lost a race for a task until its release.
-
-    The claiming node releases the claim when it learns of the loss. Returns 0 if it has not yet.
-    """
+    """Return how long a lost claim lasted. Its node releases it on learning of the loss."""
     releases = (
         step.hlc for step in record.steps if step.code == OP_RELEASE and claim.at in step.cites
     )

@@ -46,14 +46,13 @@ _ATTEMPT: Final = re.compile(r"[0-9]{1,18}")
 @frozen
 class FileRecord:
     """
-    The replicated metadata of a file attached to a tree item; its bytes are stored separately.
+    The replicated metadata of a file attached to an item; its bytes are stored separately.
 
     Attributes:
         owner: The item that the file is attached to, usually a task.
         role: What the file is for: `file`, `log`, `bundle`, or any other word.
         meta: Text values for the program that attached it, such as a git bundle's base and tip.
-        holders: The mesh nodes that have confirmed a copy. They may have left or been revoked
-            since.
+        holders: The nodes that have confirmed a copy. They may have left or been revoked since.
     """
 
     id: WorknodeId
@@ -110,11 +109,7 @@ def files_of(store: Store, owner: WorknodeId) -> list[FileRecord]:
 
 
 def logs_of(store: Store, task: WorknodeId) -> dict[tuple[NodeKey, int], FileRecord]:
-    """
-    Return the output log attached for each run of a task, by (mesh node, attempt number).
-
-    If a run has several logs, the latest is returned.
-    """
+    """Return the latest attached log of each run of a task, by (node, attempt number)."""
     return {
         (record.author, int(attempt)): record
         for record in files_of(store, task)

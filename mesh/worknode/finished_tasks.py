@@ -34,11 +34,7 @@ BLOCKS: Final = b"b"
 
 @define(eq=False)
 class FinishedTasks:
-    """
-    The records of finished tasks that were evicted to disk, with an in-memory index by id.
-
-    They are stored in batches (pages). Any read may raise DamagedRecord.
-    """
+    """The evicted records of one store. Any read may raise DamagedRecord."""
 
     pages: PageStore = field(factory=PageStore)
     #: The sum of the evicted records' leaf hashes; see `mesh.worknode.statehash`.
@@ -62,21 +58,13 @@ class FinishedTasks:
         return self.changed_since(0)
 
     def changed_since(self, since_hlc: int) -> Iterator[WorknodeId]:
-        """
-        Yield the tasks evicted to disk that may have changed at or after the time *since_hlc*.
-
-        Change times are known only per disk page, so all tasks of a matching page are yielded.
-        """
+        """Yield the tasks of the pages with a change at or after *since_hlc*, a page at a time."""
         for number in [number for number, hlc in self._latest.items() if hlc >= since_hlc]:
             nodes = self._page(number).nodes
             yield from (node for node in nodes if self.page_number(node) == number)
 
     def may_have_changed(self, node: WorknodeId, since_hlc: int) -> bool:
-        """
-        Return whether a task is evicted to disk and may have changed since *since_hlc*.
-
-        Change times are known only per disk page, so there can be false positives.
-        """
+        """Return whether a task is evicted, in a page with a change at or after *since_hlc*."""
         number = self.page_number(node)
         return number is not None and self._latest.get(number, since_hlc) >= since_hlc
 
@@ -126,10 +114,9 @@ class FinishedTasks:
 
     def link(self, task: WorknodeId, by_field: bytes, targets: Iterable[WorknodeId]) -> None:
         """
-        Remember the dependency links of a finished task that was moved from memory to disk.
+        Record that an evicted task names *targets* in *by_field*, `DEPENDS_ON` or `BLOCKS`.
 
-        It can then be found from each of *targets* without reading the disk. *by_field* is the
-        field that contains the links: `DEPENDS_ON` or `BLOCKS`.
+        It can then be found from each of them without reading the disk.
         """
         for target in targets:
             key = by_field + target
@@ -161,16 +148,12 @@ class FinishedTasks:
             self._count -= 1
 
     def dump(self) -> Value:
-        """Serialize the in-memory index of the tasks evicted to disk, for a snapshot."""
+        """Return the index, for a snapshot."""
         links = tuple(self._links), tuple(self._links.values())
         return hex(self.hash_sum), tuple(self._buckets.items()), tuple(self._latest.items()), links
 
     def restore(self, dumped: Any) -> None:
-        """
-        Load the index of tasks evicted to disk from a snapshot, as `dump` serialized it.
-
-        Raises TypeError or ValueError if it is malformed.
-        """
+        """Load the result of `dump`. Raises TypeError or ValueError if it is malformed."""
         hash_sum, buckets, latest, links = dumped
         self._links = dict(zip(*links, strict=True))
         self.hash_sum = int(hash_sum, 16)

@@ -48,12 +48,7 @@ _MEASURED: Final = ("run", "coverage", "complexity", "lines", "documented", "rev
 
 @frozen
 class Gate:
-    """
-    A named set of conditions, such as tests or a review, that tasks must meet to be completed.
-
-    It applies to the tasks at and below the item `defined_on`. `hlc` and `dot` are the timestamp
-    and id of the operation that defined it.
-    """
+    """A gate, the item that defines it, and the timestamp and dot of the definition."""
 
     name: str
     defined_on: WorknodeId
@@ -63,7 +58,7 @@ class Gate:
 
     @property
     def needs_check(self) -> bool:
-        """Whether this completion requirement includes automated checks, such as tests."""
+        """Whether a validator must run it."""
         return any(self.rules.get(name) for name in _MEASURED)
 
     @property
@@ -72,11 +67,7 @@ class Gate:
 
 
 def gate_cells(record: Worknode) -> Iterator[tuple[str, RegisterCell]]:
-    """
-    Yield the name and stored register of each completion check (gate) defined on an item.
-
-    Gates that have since been removed are included.
-    """
+    """Yield the name and register of each gate that the record defines or has defined."""
     for (ns, name, type_code), cell in record.cells.items():
         if ns == NS_PLAN and type_code == REGISTER and name.startswith(PREFIX):
             assert isinstance(cell, RegisterCell)
@@ -84,7 +75,7 @@ def gate_cells(record: Worknode) -> Iterator[tuple[str, RegisterCell]]:
 
 
 def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
-    """Return the completion checks (gates) defined directly on one tree item, sorted by name."""
+    """Return the gates that one item defines, by name."""
     record = store.worknodes.get(worknode_id)
     gates = []
     for name, cell in gate_cells(record) if record else ():
@@ -95,11 +86,7 @@ def gates_at(store: Store, worknode_id: WorknodeId) -> list[Gate]:
 
 
 def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = None) -> list[Gate]:
-    """
-    Return the completion checks (gates) defined on an item and its ancestors, nearest first.
-
-    The ancestors are those at the time *at_hlc*, if given. A gate's `where` filter is not applied.
-    """
+    """Return the gates along an item's `lineage` at *at_hlc*, nearest first, ignoring `where`."""
     return [
         gate
         for ancestor in lineage(store, worknode_id, at_hlc)
@@ -109,10 +96,10 @@ def gates_over(store: Store, worknode_id: WorknodeId, *, at_hlc: int | None = No
 
 def lineage(store: Store, worknode_id: WorknodeId, at_hlc: int | None = None) -> list[WorknodeId]:
     """
-    Return a tree item and its ancestors up to the root, now or at the timestamp *at_hlc*.
+    Return an item and its ancestors up to the root, now or at the timestamp *at_hlc*.
 
-    Moves to the trash are ignored, so that archiving a task cannot exempt it from the checks that
-    its ancestors require.
+    Moves to the trash are ignored, so that archiving a task cannot exempt it from its ancestors'
+    gates.
     """
     path: dict[WorknodeId, None] = {}
     current: WorknodeId | None = worknode_id
@@ -141,11 +128,10 @@ def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> Workno
 
 def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:
     """
-    Return the parent of a subtask that exists to run its parent's checks; else None.
+    Return the parent of a subtask that exists to run its parent's gates; else None.
 
-    Such a subtask is recognized by a reserved prefix in the idempotency key it was created with,
-    which cannot change. If a field marked it, anyone could set that field to exempt a task from its
-    required checks.
+    Such a subtask is recognized by a reserved prefix in its origin key, which cannot change. If a
+    field marked it, anyone could set that field to exempt a task from its gates.
     """
     origin = store.origins.get(worknode_id)
     is_check = origin and origin.key_class == CLASS_SHARED and origin.key.startswith(CHECK_KEY)

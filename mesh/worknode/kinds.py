@@ -230,22 +230,14 @@ BUILT_IN_KINDS: Final[Mapping[str, Kind]] = {
 
 @frozen
 class KindRegistry:
-    """
-    The item types (kinds) that this node knows: the built-in ones and those users defined.
-
-    `damaged` maps the name of each unreadable definition to its error.
-    """
+    """The built-in and user-defined kinds. `damaged` has the errors of unreadable ones."""
 
     kinds: Mapping[str, Kind] = attribute(default=BUILT_IN_KINDS)
     damaged: Mapping[str, str] = attribute(factory=dict)
 
     @classmethod
     def from_config(cls, config: Mapping[str, Value]) -> KindRegistry:
-        """
-        Build the registry of item types from the built-in ones and the definitions in *config*.
-
-        An invalid definition is recorded in `damaged` instead of raising an error.
-        """
+        """Add the definitions in *config* to the built-in kinds; invalid ones go in `damaged`."""
         kinds, damaged = dict(BUILT_IN_KINDS), {}
         for name in sorted(config):
             try:
@@ -261,11 +253,7 @@ class KindRegistry:
 
     @classmethod
     def from_store(cls, store: Store) -> KindRegistry:
-        """
-        Build the registry of item types from the definitions stored on the tree's root.
-
-        Cost: O(fields of the root).
-        """
+        """Read the registry from the root's configuration. Cost: O(cells of the root)."""
         record = store.worknodes.get(store.root)
         config: dict[str, Value] = {}
         for (ns, name, type_code), cell in (record.cells if record else {}).items():
@@ -276,15 +264,11 @@ class KindRegistry:
         return cls.from_config(config) if config else _BUILT_IN_ONLY
 
     def get(self, name: str) -> Kind:
-        """
-        Return the item type *name*, or a default if it is undefined.
-
-        The default has the common fields and accepts any custom field.
-        """
+        """Return a kind by name. An undefined one is open, and has the common fields."""
         return self.kinds.get(name) or Kind(name, 1, COMMON)
 
     def canonical_name(self, name: str) -> str:
-        """Return the defined item type's spelling of *name*, ignoring case; else *name* itself."""
+        """Return the defined kind's spelling of *name*, ignoring case; else *name* itself."""
         if name in self.kinds:
             return name
         normalized = as_choice(name)
@@ -292,10 +276,10 @@ class KindRegistry:
 
     def known(self, name: str) -> Kind:
         """
-        Return the item type (kind) with this name, ignoring case.
+        Return the kind with this name, ignoring case.
 
         Raises:
-            UsageError: No such type is defined.
+            UsageError: No such kind is defined.
         """
         kind = self.kinds.get(self.canonical_name(name))
         if kind is None:
@@ -306,11 +290,7 @@ class KindRegistry:
         return kind
 
     def statuses(self, name: str | None = None) -> tuple[str, ...]:
-        """
-        Return the allowed statuses of the item type *name*, or of all types if it is None.
-
-        An empty result means that any text is allowed.
-        """
+        """Return the statuses of this kind, or of all if None; empty if any text is allowed."""
         kinds = self.kinds.values() if name is None else (self.get(name),)
         fields = [field for kind in kinds for field in kind.fields if field.name == "status"]
         if not all(field.choices for field in fields):

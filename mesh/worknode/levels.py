@@ -48,10 +48,9 @@ _FIELDS_MAX: Final = 4_096
 @frozen
 class Level:
     """
-    A field's consistency level, such as eventual or consensus, set for the subtree *place*.
+    A field's consistency level, as set for the subtree *place*.
 
-    With consensus, a majority of designated nodes must agree on each write. *groups* are the
-    encoded sets of those nodes, oldest first; the last is current.
+    *groups* are the encoded groups of voters, oldest first; the last is current.
     """
 
     name: LevelName
@@ -68,15 +67,15 @@ class Level:
 
     @property
     def keys(self) -> tuple[NodeKey, ...]:
-        """The public keys of the nodes that currently vote on writes to this field."""
+        """The keys of the current voters."""
         return () if self.voters is None else self.voters.keys
 
     def to_value(self) -> Value:
         """
-        Encode this setting of how a field's writes are coordinated, for storage.
+        Encode the level as a register value.
 
-        It includes the last few sets of nodes that voted on those writes, because a value that an
-        earlier set agreed on applies until a later set agrees on another.
+        It includes the last few groups of voters, because a value that an earlier group decided
+        applies until a later one decides another.
         """
         return (TAG_LIST, self.name, *self.groups[-GROUPS_MAX:])
 
@@ -160,12 +159,7 @@ def latest_decision(
 
 
 def latest_index(store: Store, node: WorknodeId, level: Level, ns: int, name: str) -> int:
-    """
-    Return the Raft log index of a field's latest agreed value that this replica has.
-
-    A designated set of nodes votes on each write to the field. Returns 0 if the current set has not
-    agreed on any value yet.
-    """
+    """Return the index of the current voters' latest decision known here; 0 if none."""
     latest = _latest_decision(store, node, level, ns, name)
     return latest[1].index if latest is not None and latest[0] == len(level.groups) - 1 else 0
 
@@ -187,11 +181,7 @@ def _latest_decision(
 def stored_decisions(
     store: Store, node: WorknodeId, field: tuple[int, str] | None = None
 ) -> list[bytes]:
-    """
-    Return the encoded results of votes on an item's field values, for one field or for all.
-
-    Their signatures are not verified.
-    """
+    """Return the voters' stored decisions about all fields or one, valid or not."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(DECISIONS)
     values = list(cell.dots.values()) if isinstance(cell, DotCell) else []
@@ -203,11 +193,7 @@ def stored_decisions(
 
 
 def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) -> list[Write]:
-    """
-    Return the writes that store a field value agreed by vote, with its signatures, on an item.
-
-    Returns none if this replica already has the result of that vote or of a later one.
-    """
+    """Return the writes that publish a decision; none if it is already known here."""
     decision, (ns, name, _) = Decision.decode(data), DECISIONS
     field = decision.ns, decision.name
     if latest_index(store, node, level, *field) >= decision.index:
@@ -221,11 +207,7 @@ def publish_writes(store: Store, node: WorknodeId, level: Level, data: bytes) ->
 
 
 def decided_values(store: Store, node: WorknodeId) -> Mapping[tuple[int, str], Value]:
-    """
-    Return the values agreed by vote for an item's fields, by (namespace, field name).
-
-    Only fields whose consistency level is still `consensus` are included.
-    """
+    """Return the decided values of the fields of *node* that voters still control."""
     values: dict[tuple[int, str], Value] = {}
     for field in {_field_of(data) for data in stored_decisions(store, node)} - {None}:
         assert field is not None, "those are left out"

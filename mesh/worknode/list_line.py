@@ -13,7 +13,7 @@ from mesh.worknode.view import kind_of, status_of
 
 @frozen
 class Line:
-    """The columns that a short listing shows for one tree item."""
+    """The columns that a short listing shows for one item."""
 
     kind: str
     title: str
@@ -22,11 +22,7 @@ class Line:
 
 
 def line_of(replica: Readable, node: WorknodeId, kinds: KindRegistry) -> Line:
-    """
-    Return an item's type, title, status and priority, for one line of a listing.
-
-    This costs a fifth as much as building the item's full JSON document.
-    """
+    """Return an item's kind, title, status and priority. Cost: a fifth of a view."""
     reader, name = read_fields(replica, node), kind_of(replica.store, node)
     kind = kinds.get(name)
     priority = kind.field("priority")

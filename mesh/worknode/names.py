@@ -37,7 +37,7 @@ _INSERTED_MAX: Final = 256
 @define
 class IdIndex:
     """
-    A sorted index of the ids of all tree items that a replica knows, for lookup by prefix.
+    A sorted index of the ids of all items that a replica knows, for lookup by prefix.
 
     New ids are added incrementally, and the index is rebuilt when the store drops any. It includes
     ids without a valid create operation, which readers must skip.
@@ -132,7 +132,7 @@ def safe_name(title: str) -> str:
 
 
 def name_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
-    """Return a tree item's path component: its sanitized title, or else its short id."""
+    """Return an item's path component: its sanitized title, or else its short id."""
     return safe_name(title_of(replica, node, reader)) or short_id(replica, node)
 
 
@@ -145,14 +145,14 @@ def ancestors_of(store: Store, node: WorknodeId) -> Iterator[WorknodeId]:
 
 
 def is_archived(store: Store, node: WorknodeId) -> bool:
-    """Return whether a tree item is in the trash, directly or through an ancestor."""
+    """Return whether an item is in the trash, directly or through an ancestor."""
     return any(parent == TRASH for parent in ancestors_of(store, node))
 
 
 @frozen
 class PathInfo:
     """
-    A tree item's path, whether the item is archived, and the number of path components.
+    An item's path, whether the item is archived, and the number of path components.
 
     After every `PATH_NAMES_MAX` components the path is abbreviated to start with `/…`. Items can be
     nested to any depth, and the total length of all their paths would otherwise be quadratic.
@@ -170,7 +170,7 @@ class PathInfo:
 
 
 def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
-    """Compute a tree item's path of titles, and whether it is archived. Cost: O(depth)."""
+    """Compute an item's path of titles, and whether it is archived. Cost: O(depth)."""
     lineage = [node, *ancestors_of(replica.store, node)]
     top, depth = lineage[-1], len(lineage) - 1
     before = max(0, depth - 1) // PATH_NAMES_MAX * PATH_NAMES_MAX
@@ -187,5 +187,5 @@ def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
 
 
 def path_of(replica: Readable, node: WorknodeId) -> str:
-    """Return a tree item's path: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
+    """Return an item's path: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
     return path_info(replica, node).path

@@ -34,16 +34,12 @@ def folder_of(root: WorknodeId) -> WorknodeId:
 
 @lru_cache(maxsize=_PROFILES_MAX)
 def profile_id(root: WorknodeId, author: NodeKey) -> WorknodeId:
-    """
-    Return the id of the tree item in which mesh node *author* publishes facts about itself.
-
-    The id is derived from the node's key, so the item need not exist yet.
-    """
+    """Return the id of a node's profile, whether or not it exists."""
     return worknode_id(folder_of(root), CLASS_OWN, own_key(author, NO_SESSION))
 
 
 def profile_name(store: Store, author: NodeKey) -> str:
-    """Return the display name that a mesh node has set for itself after joining; empty if none."""
+    """Return the display name that a node has set for itself after joining; empty if none."""
     cell = store.cell(profile_id(store.root, author), (NS_SELF, NAME, REGISTER))
     return cell.value if isinstance(cell, RegisterCell) and isinstance(cell.value, str) else ""
 

@@ -21,7 +21,7 @@ Column: TypeAlias = Literal["ready", "claimed", "later", "waiting", "stuck"]
 
 
 class WaitReason(Enum):
-    """The reasons why a task is not given to an agent that asks for work."""
+    """Why a task is not offered."""
 
     NOT_A_TASK = auto()
     ENDED = auto()
@@ -84,12 +84,12 @@ _ADVISORY: Final = frozenset(
 @frozen
 class Obstacle:
     """
-    The reason why a task is not given to agents that ask for work, and the items that block it.
+    Why a task is not offered, and the items that block it.
 
     Attributes:
         reason: The cause, for code to branch on.
         why: The cause as a phrase, printed between the task's name and the items in *on*.
-        on: The tree items that block the task, if any.
+        on: The items that block the task, if any.
     """
 
     reason: WaitReason
@@ -98,11 +98,7 @@ class Obstacle:
 
     @property
     def may_claim(self) -> bool:
-        """
-        Whether an agent that names the task by id may claim it despite this obstacle.
-
-        Some obstacles, such as a pause, only keep a task from being picked automatically.
-        """
+        """Whether the task can still be claimed by id."""
         return self.reason in _ADVISORY
 
     @property

@@ -35,12 +35,7 @@ Other = TypeVar("Other")
 
 @define(eq=False)
 class OriginPage:
-    """
-    A compressed batch of creation records (origins), one for each tree item in *nodes*.
-
-    A record has what the item's id is a hash of: its original parent, and either an idempotency key
-    or its creator's public key with a nonce.
-    """
+    """A compressed page with the origins of *nodes*."""
 
     nodes: Sequence[WorknodeId]
     #: The parents, run-length encoded.
@@ -55,11 +50,7 @@ class OriginPage:
         return cls(nodes, interned(runs, {}), compress(encode_trusted((classes, keys))))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
-        """
-        Yield this batch's tree items in groups, as (parent they were created under, item ids).
-
-        Later moves are ignored. Raises ValueError if the stored group sizes are wrong.
-        """
+        """Yield each original parent with its children. Raises ValueError on wrong counts."""
         at = 0
         for parent, count in self.parents:
             if count < 1:
@@ -73,11 +64,9 @@ class OriginPage:
 
     def columns(self, pages: PageStore) -> Columns:
         """
-        Decode this batch of tree items' creation records into three parallel sequences.
+        Decode the page into columns of parents, key classes and keys.
 
-        They hold each item's original parent, the type of its key, and the key: an idempotency key,
-        or its creator's public key with a nonce. Raises DamagedRecord if the bytes, which may come
-        from a peer, are invalid.
+        Raises DamagedRecord if the bytes, which may come from a peer, are invalid.
         """
         try:
             plain = decompress(pages.get(self.data) if isinstance(self.data, int) else self.data)
@@ -97,21 +86,18 @@ class OriginPage:
 
 def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
     """
-    Deduplicate a run-length encoded list of parent ids, so that equal runs share one object.
+    Return *runs*, each (parent, count of consecutive items), with equal ones shared.
 
-    A run is (parent id, number of consecutive items created under it). This saves memory, since the
-    same few runs repeat when tasks of several projects alternate.
+    This saves memory, since the same few runs repeat when tasks of several projects alternate.
     """
     return tuple(known.setdefault(run, run) for run in runs)
 
 
 class OriginIndex(MutableMapping[WorknodeId, Origin]):
     """
-    A mapping from a tree item's id to the creation record (origin) that the id is a hash of.
+    Origins by item; older ones are read from disk on demand.
 
-    An origin is the item's original parent, and either an idempotency key or its creator's public
-    key with a nonce. Older origins are read from disk on demand. An origin never changes, but it
-    can be deleted.
+    An origin never changes, but it can be forgotten.
     """
 
     __slots__ = ("_decoded", "_full", "_known", "_pages", "_recent")
@@ -177,11 +163,7 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
         return len(self._known)
 
     def restore(self, pages: Sequence[OriginPage]) -> None:
-        """
-        Load the items' creation records (origins) from the batches in a snapshot.
-
-        Raises ValueError if a batch has the wrong size or an item appears twice.
-        """
+        """Start from the result of `pages`. Raises ValueError if it is invalid."""
         for page in pages:
             self._known.update(dict.fromkeys(page.nodes, page))
         self._full = list(pages[: len(self) // PAGE_ORIGINS])
@@ -193,11 +175,7 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
             )
 
     def pages(self) -> list[OriginPage]:
-        """
-        Return all items' creation records (origins) in compressed batches, for a snapshot.
-
-        Cost: O(origins added since the last call), unless one was deleted.
-        """
+        """Return all origins in pages. Cost: O(new origins), unless one was forgotten."""
         found = list(self._full)
         left = iter(self.newest(len(self) - len(found) * PAGE_ORIGINS))
         while nodes := tuple(islice(left, PAGE_ORIGINS)):

@@ -29,11 +29,10 @@ _ENDS_OF_SET: Final = 4
 
 class Origin(NamedTuple):
     """
-    The creation record of a tree item, from which its id is derived by hashing.
+    The parent and key with which an item was created, and of which its id is a hash.
 
-    `parent` is its original parent. `key` is an idempotency key, or the creator's public key with a
-    nonce; `key_class` tells which. It is a tuple for speed, since start-up makes one per item:
-    100,000 take 10 ms instead of 70.
+    `key` is an idempotency key, or the creator's public key with a nonce; `key_class` tells which.
+    It is a tuple for speed, since start-up makes one per item: 100,000 take 10 ms instead of 70.
     """
 
     parent: WorknodeId
@@ -81,9 +80,8 @@ class Stops:
 @define
 class Origins:
     """
-    Looks up under which parents tree items were created, to check permissions on subtrees.
+    The origins of all items, for authorization. They cannot conflict, since ids commit to them.
 
-    Replicas cannot disagree on this, since an item's id is a hash of its creation record (origin).
     *ahead* has the origins of items that are about to be created. Neither mapping may lose an
     origin while this object is in use.
     """
@@ -116,7 +114,7 @@ class Origins:
 
         Args:
             node: The item whose ancestors are walked, ignoring later moves.
-            stop: Subtree roots, such as those a permission covers; hashable unless *ends* is given.
+            stop: Subtree roots, such as a grant's scopes; hashable unless *ends* is given.
             ends: The caller's cache of earlier walks to *stop*.
 
         Returns:

@@ -21,9 +21,9 @@ _CHECKSUM_BYTES: Final = 4
 @define(eq=False)
 class PageStore:
     """
-    Immutable, checksummed blocks (pages) of replica state, kept on disk and read on demand.
+    Immutable, checksummed pages of state, kept on disk and read on demand.
 
-    Pages are numbered from 0. On disk they share a table with the index of log entries, and use the
+    Pages are numbered from 0. On disk they share a table with the entry table's pages, and use the
     keys from -1 down.
     """
 
@@ -40,7 +40,7 @@ class PageStore:
         return len(self.checksums) // _CHECKSUM_BYTES
 
     def add(self, data: bytes) -> int:
-        """Add a block of bytes, to be saved with the next snapshot, and return its page number."""
+        """Add a page, to be saved with the next snapshot, and return its number."""
         number = len(self)
         self.checksums += _checksum(data)
         self.unsaved[number] = data

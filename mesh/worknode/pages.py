@@ -28,9 +28,9 @@ _Id = TypeVar("_Id", bound=bytes)
 @define(eq=False)
 class Page:
     """
-    A batch of serialized tree items, stored in a snapshot and decoded on first use.
+    The packed records of *nodes*, stored in a snapshot and decoded on first use.
 
-    `nodes` are the items' ids, and `leaves` their concatenated hashes (zeros for an empty item).
+    `leaves` are their concatenated hashes, with zeros for an empty item.
     """
 
     nodes: Sequence[WorknodeId]
@@ -51,10 +51,9 @@ class Page:
         is_kept: bool = True,
     ) -> Page:
         """
-        Pack (item id, serialized record) pairs and the items' hashes into one block for storage.
+        Build a page from (id, packed record) pairs and their hashes.
 
-        Compression takes 3 ms, so it is done only if the block is kept beyond the snapshot that is
-        being written (*is_kept*).
+        Compression takes 3 ms, so it is done only if the page outlives this snapshot (*is_kept*).
         """
         nodes, records = zip(*rows, strict=True)
         data = encode_bytes(*records)
@@ -63,11 +62,7 @@ class Page:
 
     @classmethod
     def checked(cls, joined_ids: bytes, leaves: bytes, marks: bytes, data: bytes) -> Page:
-        """
-        Build a block (page) of serialized tree items from its stored parts, and validate them.
-
-        Raises TypeError or ValueError if their types or lengths are inconsistent.
-        """
+        """Build a page from stored fields. Raises TypeError or ValueError if they do not match."""
         nodes: tuple[WorknodeId, ...] = split_joined(joined_ids, WORKNODE_BYTES)
         is_even = len(nodes) == len(marks) == len(leaves) / ID_BYTES
         if not is_even or {type(leaves), type(marks), type(data)} != {bytes}:
@@ -83,10 +78,10 @@ class Page:
 
     def records(self) -> Mapping[WorknodeId, bytes]:
         """
-        Return the serialized tree items in this storage block by id, decoding it on first use.
+        Return the records by id. The page is decoded once.
 
         Raises:
-            CodecError, TypeError, ValueError: The bytes are invalid, or do not match the block's
+            CodecError, TypeError, ValueError: The bytes are invalid, or do not match the page's
                 index.
         """
         if not self._records:
@@ -101,7 +96,7 @@ class Page:
         return self._records
 
     def mark(self, node: WorknodeId) -> int:
-        """Return the flags (created, claimed, finished) of a tree item in this storage block."""
+        """Return the flags of an item's record: created, claimed, finished."""
         return self._records[node][0] if self._records else self.marks[self.nodes.index(node)]
 
 
@@ -121,7 +116,7 @@ def paged(
     *,
     is_kept: bool = True,
 ) -> list[Page]:
-    """Divide (item id, serialized record) pairs into storage blocks of up to `PAGE_RECORDS`."""
+    """Divide (id, packed record) pairs into pages of up to `PAGE_RECORDS`."""
     found = list(rows)
     starts = range(0, len(found), PAGE_RECORDS)
     return [Page.of(found[at : at + PAGE_RECORDS], leaves, is_kept=is_kept) for at in starts]

@@ -41,7 +41,7 @@ def _find_nothing(text: str) -> WorknodeId:
 
 @frozen
 class ParseContext:
-    """What parsing a request's values needs: item types, time, time zone and item lookup."""
+    """What parsing a request's values needs: kinds, time, time zone and item lookup."""
 
     registry: KindRegistry = attribute(factory=KindRegistry)
     now_ms: int = 0

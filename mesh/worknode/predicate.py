@@ -80,10 +80,10 @@ class FieldRef:
 
 def resolve_field(name: str, parsing: ParseContext) -> FieldRef:
     """
-    Resolve a field name in a filter or sort order, looking at the fields of all item types.
+    Resolve a field name, across all kinds.
 
     Raises:
-        UsageError: No type has the field, and it looks like a typo. `new:NAME` accepts it anyway.
+        UsageError: No kind has it, and it looks like a typo. `new:NAME` accepts it anyway.
     """
     if name in _VIEW_FIELDS:
         return FieldRef(name, *_VIEW_FIELDS[name])

@@ -35,7 +35,7 @@ from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_version
 
 
 class PendingWrite(Protocol):
-    """A write that is buffered on this node and not yet signed into the replicated log."""
+    """One buffered write that is not signed yet."""
 
     @property
     def hlc(self) -> int: ...
@@ -46,7 +46,7 @@ class PendingWrite(Protocol):
 
 
 class PendingWrites(Protocol):
-    """The writes buffered on this node and not yet in the replicated log, by tree item."""
+    """The buffered writes, by item."""
 
     def of_node(self, node: WorknodeId) -> Sequence[PendingWrite]: ...
     def touches(self, node: WorknodeId) -> bool: ...
@@ -54,19 +54,19 @@ class PendingWrites(Protocol):
 
 
 class Authors(Protocol):
-    """The author of each signed log entry, indexed by the entry's number on this replica."""
+    """The author of each entry, by local number."""
 
     def __getitem__(self, n: int, /) -> NodeKey: ...
 
 
 class Stamps(Protocol):
-    """The timestamp of each signed log entry, indexed by the entry's number on this replica."""
+    """The timestamp of each entry, by local number."""
 
     def __getitem__(self, n: int, /) -> int: ...
 
 
 class Entries(Protocol):
-    """The index of the log entries on this replica: their authors, timestamps and numbers."""
+    """The index of the entries on this replica: their authors, timestamps and numbers."""
 
     @property
     def authors(self) -> Authors: ...
@@ -98,7 +98,7 @@ class Readable(Protocol):
 
 @frozen
 class FieldReader:
-    """Reads the fields of one tree item, including local writes that are not in the log yet."""
+    """Reads the fields of one item, including buffered writes."""
 
     cells: Mapping[CellKey, Cell]
     rows: Sequence[PendingWrite]
@@ -110,17 +110,12 @@ class FieldReader:
     source: tuple[Readable, WorknodeId] | None = None
 
     def cell_keys(self) -> list[CellKey]:
-        """
-        Return the sorted keys of the item's non-empty fields: (namespace, name, CRDT type).
-
-        The namespace determines who may write the field. Fields that were only written locally and
-        are not in the replicated log yet are included.
-        """
+        """Return the keys of all non-empty cells, sorted, including those of pending writes."""
         keys = [key for key, cell in self.cells.items() if not cell.empty()]
         return sorted({*keys, *(row.cell[1] for row in self.rows)} if self.rows else keys)
 
     def register(self, ns: int, name: str) -> Value:
-        """Return the effective value of a single-valued field (register); None if it is unset."""
+        """Return a register's effective value; None if it is unset."""
         if self.status is not None and (ns, name) == STATUS:
             return self.status
         if self.decided and (ns, name) in self.decided:
@@ -135,9 +130,9 @@ class FieldReader:
 
     def stored(self, ns: int, name: str) -> Value:
         """
-        Return the last value written to a single-valued field, even if not replicated yet.
+        Return the value of the latest write to a register, even a buffered one.
 
-        Unlike `register`, this ignores merges of concurrent text edits and values agreed by vote.
+        Unlike `register`, this ignores merges of concurrent text edits and voters' decisions.
         """
         cell = self.cells.get((ns, name, REGISTER))
         stamp, value = -1, None
@@ -166,7 +161,7 @@ class FieldReader:
         return distinct(cell) if isinstance(cell, DotCell) else []
 
     def total(self, ns: int, name: str) -> int:
-        """Return a counter field's value, including local increments not replicated yet."""
+        """Return a counter's value, including buffered increments."""
         cell = self.cells.get((ns, name, COUNTER))
         waiting = (row.write for row in self.rows)
         return (cell.total if isinstance(cell, CounterCell) else 0) + sum(
@@ -193,7 +188,7 @@ class Gossiped:
 
 
 def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
-    """Return a reader of a tree item's fields. It may or may not reflect later changes."""
+    """Return a reader of an item's fields. It may or may not reflect later changes."""
     record = replica.store.worknodes.get(node)
     rows = replica.pending.of_node(node)
     if record is None:
@@ -210,7 +205,7 @@ def read_fields(replica: Readable, node: WorknodeId) -> FieldReader:
 
 
 def register(replica: Readable, node: WorknodeId, ns: int, name: str) -> Value:
-    """Return the value of a single-valued field (register) of an item; None if it is unset."""
+    """Return a register's value; None if it is unset."""
     return read_fields(replica, node).register(ns, name)
 
 

@@ -59,7 +59,7 @@ _LINKS: Final[frozenset[CellKey]] = frozenset(
 
 @frozen
 class Creation:
-    """The data of one valid operation that created a tree item: its type, position and time."""
+    """One valid create operation: the item's kind, position and time."""
 
     kind: str
     schema: int
@@ -70,11 +70,7 @@ class Creation:
 
 @define
 class Worknode:
-    """
-    The current state of one tree item, such as a task or project: fields, moves and claims.
-
-    The item exists if `creates` is not empty.
-    """
+    """The materialized state of one item. It exists if `creates` is not empty."""
 
     creates: dict[Dot, Creation] = field(factory=dict)
     cells: dict[CellKey, Cell] = field(factory=dict)
@@ -88,11 +84,7 @@ class Worknode:
     _state_inputs: tuple[object, ...] = field(default=(), eq=False, repr=False)
 
     def step(self, step: Step) -> None:
-        """
-        Record a task operation (step): a claim, release, result or status change.
-
-        The cached task state is updated in place, or dropped if the operation arrived out of order.
-        """
+        """Add a step, and update the cached task state; drop that if the step is out of order."""
         self.steps.append(step)
         if (
             self._task_state is not None
@@ -104,11 +96,7 @@ class Worknode:
             self._task_state = None
 
     def task_state(self, order: EntryOrder) -> TaskState:
-        """
-        Return this task's status, claim and result, derived by replaying its operations.
-
-        Cost: O(1), unless an operation has arrived out of order.
-        """
+        """Return the task state. Cost: O(1), unless a step has arrived out of order."""
         if self.is_exclusive:
             # A certificate can appear or disappear without a new step.
             made_of = len(self.steps), tuple(self._permits), self.seats
@@ -126,11 +114,7 @@ class Worknode:
 
     @property
     def is_exclusive(self) -> bool:
-        """
-        Whether this task must never be claimed by two agents at once.
-
-        Each claim then needs the approval of a majority of the nodes designated for the task.
-        """
+        """Whether voters decide who may claim it."""
         # This runs on every read of a task, and a generator would take five times as long.
         for item in self.creates.values():  # noqa: SIM110
             if item.mode == MODE_CONSENSUS:
@@ -166,10 +150,10 @@ class Worknode:
 
 def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     """
-    Serialize a tree item's state, in a private format that is versioned by `FOLD_VERSION`.
+    Encode a record in a private format that is versioned by `FOLD_VERSION`.
 
-    The first byte has flags. If *order*, the ordering of log entries, is given, they also show
-    whether the item is a finished task.
+    The first byte has flags. With the *order* of entries, they also show whether the item is a
+    finished task.
     """
     creates = tuple(
         (at, c.kind, c.schema, c.mode, c.position, c.hlc) for at, c in record.creates.items()
@@ -198,8 +182,8 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     """
     Return whether an item is a completed or cancelled task that the scheduler can forget.
 
-    That excludes tasks that limit claims on their subtasks. It also excludes exclusive tasks: a
-    majority of nodes must approve each claim on those, and a late approval can change their state.
+    That excludes tasks that limit claims on their subtasks. It also excludes exclusive tasks, whose
+    state a late permit can change.
     """
     # Most open tasks have no steps. An exclusive task's state can change without one.
     if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:
@@ -221,7 +205,7 @@ def with_finished_flag(packed: bytes, record: Worknode, order: EntryOrder) -> by
 
 def has_correct_flags(packed: bytes, record: Worknode, order: EntryOrder) -> bool:
     """
-    Return whether the flag byte of a serialized item agrees with its decoded *record*.
+    Return whether the flags of *packed* agree with its decoded *record*.
 
     A finished task need not be flagged as finished.
     """
@@ -241,7 +225,7 @@ def _cell(cell: Cell) -> tuple[Value, ...]:
 
 
 def unpack_record(packed: bytes) -> Worknode:
-    """Deserialize a tree item's state. Raises CodecError, TypeError or ValueError if invalid."""
+    """Deserialize an item's state. Raises CodecError, TypeError or ValueError if invalid."""
     data = packed[1:]
     # This few bytes cannot exhaust memory, even if they come from a peer's state transfer.
     is_short = len(data) <= _UNCHECKED_BYTES_MAX
@@ -302,5 +286,5 @@ def is_evictable(mark: int) -> bool:
 
 
 def is_claimed(mark: int) -> bool:
-    """Return whether a serialized item's flag byte (*mark*) shows that it was ever claimed."""
+    """Return whether a packed record has claims."""
     return bool(mark & _CLAIMED)

@@ -46,11 +46,7 @@ _SHORT_PAGES_MAX: Final = 8
 
 
 class RecordCache(Generic[Record]):
-    """
-    A mapping from item id to record that keeps only recently changed records as objects.
-
-    To save memory, all others are kept serialized; *pack* and *unpack* convert them.
-    """
+    """Records by item. To save memory, all but the recently changed ones are kept packed."""
 
     __slots__ = ("_hot", "_loose", "_pack", "_paged", "_pages", "_recent", "_unpack", "finished")
 
@@ -89,11 +85,7 @@ class RecordCache(Generic[Record]):
         return self._hot.get(node) or self._recent.get(node)
 
     def warm(self, node: WorknodeId) -> Record | None:
-        """
-        Return an item's record as a mutable object; None if the item has no record.
-
-        The object may be changed until `cool` next serializes older records.
-        """
+        """Return a record that may be changed until the next `cool`; None if there is none."""
         record = self._hot.get(node)
         if record is None:
             packed = self.packed(node)
@@ -105,11 +97,7 @@ class RecordCache(Generic[Record]):
         return record
 
     def peek(self, node: WorknodeId, part: Callable[[bytes], Part]) -> Part | None:
-        """
-        Decode part of an item's serialized record with the function *part*.
-
-        Returns None if the cache has no serialized record of the item.
-        """
+        """Return what *part* decodes from a packed record; None if it is not packed."""
         packed = self.packed(node)
         return None if packed is None else self._read(node, packed, part)
 
@@ -131,11 +119,7 @@ class RecordCache(Generic[Record]):
         return None if page is None else self._read(node, page, Page.records)[node]
 
     def mark(self, node: WorknodeId) -> int | None:
-        """
-        Return the flag byte of an item's serialized record, without decoding anything.
-
-        Returns None if the cache has no serialized record of the item.
-        """
+        """Return a packed record's flags without decoding anything; None if it is not packed."""
         if (page := self._paged.get(node)) is not None:
             return page.mark(node)
         if (packed := self._loose.get(node)) is not None:
@@ -154,11 +138,7 @@ class RecordCache(Generic[Record]):
         self._hot[node] = record
 
     def evict(self, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
-        """
-        Move finished tasks out of memory, into one batch that is stored on disk.
-
-        *leaves* maps each task's id to the hash of its state.
-        """
+        """Move the finished tasks with these leaf hashes into one page on disk."""
         self.finished.add(self._take_rows(leaves), leaves, latest_hlc)
 
     def __contains__(self, node: object) -> bool:
@@ -175,7 +155,7 @@ class RecordCache(Generic[Record]):
         return iter(self)
 
     def items(self) -> Iterator[tuple[WorknodeId, Record]]:
-        """Yield all (item id, record) pairs for reading, deserializing one record at a time."""
+        """Yield all records for reading, unpacking one at a time."""
         return ((node, self[node]) for node in self)
 
     def hot(self) -> Mapping[WorknodeId, Record]:
@@ -196,7 +176,7 @@ class RecordCache(Generic[Record]):
         return found
 
     def restore(self, pages: Iterable[Page]) -> None:
-        """Add a snapshot's batches (pages) of serialized records, without decoding them."""
+        """Load the pages of a snapshot."""
         for page in pages:
             self._pages[page] = None
             self._paged.update(dict.fromkeys(page.nodes, page))
@@ -213,11 +193,7 @@ class RecordCache(Generic[Record]):
         return [*left, *self._loose, *self._hot]
 
     def add_page(self, nodes: Iterable[WorknodeId], leaves: Mapping[WorknodeId, bytes]) -> None:
-        """
-        Serialize the records of these items into one new snapshot page.
-
-        No caller may still be changing a record that it got from `warm`.
-        """
+        """Move these records into a new page. No record from `warm` may be in use."""
         if rows := self._take_rows(node for node in nodes if node not in self.finished):
             self.restore([Page.of(rows, leaves)])
 
@@ -252,11 +228,7 @@ class RecordCache(Generic[Record]):
         yield from paged(((n, self._pack(r)) for n, r in self._hot.items()), leaves, is_kept=False)
 
     def cool(self) -> None:
-        """
-        Serialize the oldest records kept as objects, if there are more than `HOT_MAX`.
-
-        No caller may still be changing a record that it got from `warm`.
-        """
+        """Pack the oldest records beyond `HOT_MAX`. No record from `warm` may be in use."""
         over = len(self._hot) - HOT_MAX
         if over > 0:
             self._rest(min(over, COOLED_AT_ONCE))

@@ -39,7 +39,7 @@ def redactions(replica: Readable) -> dict[bytes, str]:
     """
     Return the secrets to hide from output, keyed by their encoded location in the log.
 
-    A secret is left out if the log entry that contains it has not arrived yet.
+    A secret is left out if the entry that contains it has not arrived yet.
     """
     store = replica.store
     cell = store.cell(store.root, REDACTIONS)

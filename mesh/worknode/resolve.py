@@ -47,7 +47,7 @@ _HINT: Final = (
 
 def resolve(replica: Readable, text: str) -> WorknodeId:
     """
-    Return the id of the tree item that *text* names by id, id prefix or path.
+    Return the id of the item that *text* names by id, id prefix or path.
 
     `.` and `/` are the root. Cost: O(log n) for ids, and at most O(siblings) per path component.
 
@@ -72,14 +72,14 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
 
 
 def by_prefix(store: Store, text: str) -> list[WorknodeId]:
-    """Return the existing tree items whose ids start with *text*."""
+    """Return the existing items whose ids start with *text*."""
     if not _PREFIX.fullmatch(text):
         return []
     return [node for node in prefixed(store, text) if store.exists(node)]
 
 
 def _by_path(replica: Readable, parts: list[str], normalize: Normalizer) -> list[WorknodeId]:
-    """Return the tree items with the path *parts*, comparing names after applying *normalize*."""
+    """Return the items with the path *parts*, comparing names after applying *normalize*."""
     store = replica.store
     if not parts:
         return []

@@ -1,8 +1,8 @@
 """
 Roles: named, editable sets of permissions.
 
-A customised role is the register `role:NAME` in the root's `config` namespace. It is read when an
-invitation or a grant is issued; existing grants do not change.
+A customised role is the register `role:NAME` in the root's `config` namespace. It is read when a
+ticket or a grant is issued; existing grants do not change.
 """
 
 from __future__ import annotations

@@ -55,13 +55,13 @@ CHOICES_MAX: Final = 64
 
 
 class SchemaError(ValueError):
-    """The definition of an item type (kind) or of one of its fields is invalid."""
+    """A kind's definition is invalid."""
 
 
 @frozen
 class Field:
     """
-    The definition of one field of an item type: its name, CRDT type and allowed values.
+    One field of a kind.
 
     `least` and `most` limit integers. `help` explains values that are not obvious. `default` is
     shown while the field is unset, and is never stored. A `renamed` field is still stored under its
@@ -81,7 +81,7 @@ class Field:
 
     @property
     def cell(self) -> CellKey:
-        """The key under which an item stores this field: (namespace, name, CRDT type code)."""
+        """The key of its cell: (namespace, name, type code)."""
         return self.ns, self.name, CELL_TYPES[self.type]
 
     def to_value(self) -> Value:
@@ -139,10 +139,9 @@ class Field:
 @frozen
 class Kind:
     """
-    An item type, such as task or project: a named, versioned set of field definitions.
+    A named, versioned set of fields, in addition to `mesh.worknode.kinds.COMMON`.
 
-    Every type also has the fields in `mesh.worknode.kinds.COMMON`. An *open* type accepts
-    undeclared fields too.
+    An *open* kind accepts undeclared fields too.
     """
 
     name: str
@@ -158,7 +157,7 @@ class Kind:
         )
 
     def to_value(self) -> Value:
-        """Encode this item type for storage in the root's `kind:NAME` configuration field."""
+        """Encode this kind for storage in the root's `kind:NAME` configuration field."""
         return _pairs(
             {
                 "fields": (TAG_LIST, *(field.to_value() for field in self.fields)),
@@ -171,10 +170,10 @@ class Kind:
     @classmethod
     def from_value(cls, name: str, value: Value) -> Kind:
         """
-        Decode the stored definition of the item type *name*.
+        Decode the definition of the kind *name*.
 
         Raises:
-            SchemaError: The definition is invalid.
+            SchemaError: It is invalid.
         """
         pairs = _mapping(value, f"kind {name!r}")
         version = pairs.get("version", 1)

@@ -28,7 +28,7 @@ SortKey = Callable[[WorknodeId], Any]
 @define
 class Siblings:
     """
-    A cache of each tree item's children in sorted order.
+    A cache of each item's children in sorted order.
 
     The store must call `touch` for each child that gets a new parent or position. Removals need no
     call.

@@ -51,7 +51,7 @@ def _cells(store: Store, record: Worknode) -> Value:
 
 
 def leaf(store: Store, node: WorknodeId) -> bytes | None:
-    """Return the hash of one tree item's state, a term of the replica's hash; None if empty."""
+    """Return the hash of one item; None if it has no state."""
     record = store.worknodes.get(node)
     if record is None:
         return None
@@ -71,12 +71,7 @@ def leaf(store: Store, node: WorknodeId) -> bytes | None:
 
 @define
 class StateHash:
-    """
-    The incrementally updated hash of a replica's whole state, which peers compare.
-
-    It is based on the sum of all items' hashes (leaves). Hashes from a snapshot are added on first
-    use.
-    """
+    """The state hash, kept as a running sum of leaves. A snapshot's are added on first use."""
 
     _total: int = 0
     #: The sum of the leaves of evicted tasks, as of the last `update`.
@@ -86,7 +81,7 @@ class StateHash:
 
     @property
     def leaves(self) -> dict[WorknodeId, bytes]:
-        """The hash of each non-empty tree item that is in memory, by item id."""
+        """The hash of each non-empty item that is in memory, by item id."""
         self._add_found()
         return self._leaves
 
@@ -106,7 +101,7 @@ class StateHash:
     def update(
         self, store: Store, *, most: int | None = None, only: Iterable[WorknodeId] | None = None
     ) -> None:
-        """Rehash the changed tree items: all, up to *most* of them, or those in *only*."""
+        """Rehash the changed items: all, up to *most* of them, or those in *only*."""
         tree = store.tree  # Applies queued moves, which may mark more items as dirty.
         assert tree is not None
         leaves, dirty, finished = self.leaves, store.dirty, store.worknodes.finished

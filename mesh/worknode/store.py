@@ -86,10 +86,10 @@ class Finder(Protocol):
 @define
 class Store:
     """
-    The current state of all tree items on one replica, built by applying valid operations.
+    The state of all items on one replica.
 
-    Operations are identified by replica-local numbers (dots). `order` and `dot_id` convert those to
-    values that all replicas agree on, for breaking ties and for hashing.
+    `order` and `dot_id` convert local dots to values that all replicas agree on, for breaking ties
+    and for hashing.
     """
 
     root: WorknodeId
@@ -124,7 +124,7 @@ class Store:
 
     @property
     def pages(self) -> PageStore:
-        """The immutable blocks (pages) of older state that are kept on disk and read on demand."""
+        """The parts of the state that are kept on disk."""
         return self.worknodes.finished.pages
 
     @property
@@ -187,12 +187,7 @@ class Store:
         return below | {move.child for move in self._tree.moves() if move.parent in below}
 
     def authorization_origins(self, ahead: Mapping[WorknodeId, Origin] | None = None) -> Origins:
-        """
-        Return a lookup of the parent under which each item was created, for permission checks.
-
-        A permission on a subtree covers the items created in it, wherever they have moved since.
-        *ahead* adds items that are about to be created.
-        """
+        """Return the origins for authorization, including those of planned creates (*ahead*)."""
         return Origins(self.root, self.origins, ahead or {})
 
     # -- joins ----------------------------------------------------------------------------------
@@ -237,7 +232,7 @@ class Store:
         return record
 
     def create(self, node: WorknodeId, at: Dot, creation: Creation) -> None:
-        """Apply a validated operation that creates the tree item *node*."""
+        """Apply a valid create operation."""
         self._stamp(node, creation.hlc, at).creates[at] = creation
         # The order of siblings also depends on their creation.
         self._siblings.touch(self._tree.parent(node), node)
@@ -254,7 +249,7 @@ class Store:
         return cell
 
     def put(self, node: WorknodeId, key: CellKey, hlc: int, at: Dot, value: Value) -> None:
-        """Apply a write to a last-writer-wins field (register) of an item."""
+        """Apply a register write."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, RegisterCell)
         cell.put(hlc, at, value, self.order)
@@ -268,14 +263,14 @@ class Store:
         columns: Registers,
     ) -> None:
         """
-        Apply all last-writer-wins field writes of one log entry, faster than one at a time.
+        Apply the register writes of one entry, like `put` for each but faster.
 
         Args:
-            n: The entry's number on this replica.
-            hlc: The entry's timestamp; each write stores how much older it is.
-            nodes: The item ids, which the writes refer to by index.
-            names: The field names, which the writes refer to by index.
-            columns: The writes, in columnar form.
+            n: The entry's local number.
+            hlc: Its timestamp; each write is older by its age.
+            nodes: The table that the item column indexes.
+            names: The table that the name column indexes.
+            columns: The writes.
         """
         records = {at: self.touch(nodes[at]) for at in dict.fromkeys(columns.nodes)}
         pairs = set(zip(columns.spaces, columns.names, strict=True))
@@ -306,7 +301,7 @@ class Store:
                 record.step(Step(stamp, dot, OP_REGISTER, b"", 0, value, ()))
 
     def step(self, node: WorknodeId, step: Step) -> None:
-        """Apply a task operation: a claim, release, result or manual status change."""
+        """Apply a task operation."""
         self._stamp(node, step.hlc, step.at).step(step)
 
     def task_state(self, node: WorknodeId) -> TaskState:
@@ -319,7 +314,7 @@ class Store:
         return TaskState(self.order) if record is None else record.task_state(self.order)
 
     def key(self, key: CellKey) -> CellKey:
-        """Intern a field's (namespace, name, type) key: a million fields share about 100 keys."""
+        """Intern a cell key: a million fields share about a hundred keys."""
         if len(self._keys) >= _KEYS_MAX:
             self._keys.clear()
         return self._keys.setdefault(key, key)
@@ -338,11 +333,7 @@ class Store:
         at: Dot,
         killed: Iterable[tuple[Dot | None, bytes]],
     ) -> None:
-        """
-        Remove values from a set or multi-value field, as the operation *at* requests.
-
-        *killed* identifies the operations that added them, each as (local id if known, global id).
-        """
+        """Apply the removals made by operation *at*, each a (local dot if known, global id)."""
         cell = self._cell(self._stamp(node, hlc, at), key)
         assert isinstance(cell, DotCell)
         for target, target_id in killed:
@@ -365,15 +356,11 @@ class Store:
     # -- reapplying -----------------------------------------------------------------------------
 
     def clear(self, node: WorknodeId) -> None:
-        """Discard a tree item's state, so that its operations can be applied again."""
+        """Discard an item's state, so that its operations can be applied again."""
         self.clear_all((node,))
 
     def clear_all(self, nodes: Iterable[WorknodeId]) -> None:
-        """
-        Discard the state of several items, so that their operations can be applied again.
-
-        Their moves are retracted together, which costs a single undo and redo of the tree.
-        """
+        """Clear several items, with a single undo and redo of moves."""
         moves: list[tuple[object, ...]] = []
         for node in nodes:
             record = self.worknodes.get(node)
@@ -388,7 +375,7 @@ class Store:
     def replace_moves(
         self, renamed: Iterable[tuple[tuple[object, ...], Move[WorknodeId], int, Dot]]
     ) -> None:
-        """Give tree moves their final sort keys, once their log entry is signed and has an id."""
+        """Give tree moves their final sort keys, once their entry is signed and has an id."""
         items = list(renamed)
         if not items:
             return
@@ -402,7 +389,7 @@ class Store:
     # -- reading --------------------------------------------------------------------------------
 
     def exists(self, node: WorknodeId) -> bool:
-        """Return whether a tree item has a valid create operation, or is the root."""
+        """Return whether an item has a valid create operation, or is the root."""
         mark = self.worknodes.mark(node)
         if mark is not None:
             return node == self.root or is_created(mark)
@@ -411,9 +398,9 @@ class Store:
 
     def creation(self, node: WorknodeId) -> tuple[Dot, Creation] | None:
         """
-        Return the id and data of the operation that created an item; None if there is none.
+        Return the dot and data of the create that decides an item's kind; None if there is none.
 
-        If several nodes created the same item, the operation with the lowest id decides its type.
+        Of several, that is the one with the lowest id.
         """
         creates = self._creates(node)
         if len(creates) < 2:
@@ -459,7 +446,7 @@ class Store:
         return sorted(found)
 
     def position(self, node: WorknodeId) -> bytes:
-        """Return the sort key (fractional index) that orders an item among its siblings."""
+        """Return an item's fractional position among its siblings."""
         moved = self.tree.position(node)
         if moved is not None:
             return moved
@@ -507,6 +494,6 @@ class Store:
                 self.worknodes.put_packed(node, known)
 
     def count(self) -> int:
-        """Count the tree items besides the root. Cost: O(items in memory); none is decoded."""
+        """Count the items besides the root. Cost: O(items in memory); none is decoded."""
         warm = sum(bool(record.creates) for record in self.worknodes.hot().values())
         return len(self.worknodes.packed_matching(is_created)) + warm + len(self.worknodes.finished)

@@ -86,7 +86,7 @@ BUDGET: Final = (NS_PLAN, "_budget")
 
 @frozen
 class Row:
-    """The scheduling data of one tree item: what decides whether and when agents can start it."""
+    """The scheduling data of one item: what decides whether and when agents can start it."""
 
     is_task: bool
     #: The `status` field, or `cancelled` while a cancellation stands against later work.
@@ -157,7 +157,7 @@ class Row:
 
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
-    """Read the scheduling data (`Row`) of a tree item; None if the item does not exist."""
+    """Return the row of *node*; None if it does not exist."""
     record, creation = store.worknodes.get(node), store.creation(node)
     if record is None or (creation is None and node != store.root):
         return None

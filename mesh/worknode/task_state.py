@@ -53,7 +53,7 @@ class Step(NamedTuple):
     One operation on a task's state: a claim, release, result or manual status change.
 
     `code` is the operation code; a status change is a register write. `attempt` is set for claims
-    and results. `cites` are the operations that this one undoes, by local id or, if their log entry
+    and results. `cites` are the operations that this one undoes, by local dot or, if their entry
     has not arrived, by global id. `value` is a claim's lease in ms, whether a release may end
     another node's claim, a result's (ok, value), or the new status.
     """
@@ -110,11 +110,7 @@ class TaskState:
         return self.status in ENDED
 
     def follows(self, step: Step) -> bool:
-        """
-        Return whether a new claim, release, result or status change sorts after all others.
-
-        If so, it can be applied without replaying the task's history.
-        """
+        """Return whether *step* sorts after all applied steps, so that no replay is needed."""
         return sort_key(step, self.order) > self.last
 
     def apply(self, step: Step) -> None:
@@ -210,11 +206,7 @@ class TaskState:
         return sort_key(claim, self.order) > self.reopened
 
     def _cites(self, step: Step, targets: Sequence[Step]) -> bool:
-        """
-        Return whether a release or status change names one of the claims or results *targets*.
-
-        That shows that its author had seen that claim or result, and meant to undo it.
-        """
+        """Return whether *step* cites one of *targets*."""
         return any(
             target.at in step.cites or ((name := self._name(target)) in step.cites and name != b"")
             for target in targets
@@ -226,12 +218,12 @@ class TaskState:
 
 
 def sort_key(step: Step, order: EntryOrder) -> tuple[object, ...]:
-    """Return the key by which every replica orders a task's operations: timestamp, then author."""
+    """Return a step's position in the total order."""
     return step.hlc, *order(dot_entry(step.at)), dot_index(step.at)
 
 
 def is_ok(step: Step) -> bool:
-    """Return whether the result that an agent reported for a task is a success, not a failure."""
+    """Return whether a result reports success."""
     return isinstance(step.value, tuple) and step.value[0] is True
 
 

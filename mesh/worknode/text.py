@@ -51,7 +51,7 @@ _JSON_DEPTH_MAX: Final = 12
 
 
 def id_text(node: WorknodeId) -> str:
-    """Format a tree item's full id as 26 characters of lower-case base32."""
+    """Format an item's full id as 26 characters of lower-case base32."""
     if len(node) != WORKNODE_BYTES:
         return base64.b32encode(node).decode().rstrip("=").lower()
     # A view has half a dozen ids, and the standard library takes three times as long.
@@ -60,7 +60,7 @@ def id_text(node: WorknodeId) -> str:
 
 
 def id_bytes(text: str) -> WorknodeId | None:
-    """Parse a tree item's full 26-character id into bytes; None if *text* is not one."""
+    """Parse a whole id; None if *text* is not one."""
     if len(text) != ID_CHARACTERS:
         return None
     try:
@@ -196,12 +196,12 @@ def from_json(document: Json, *, depth: int = _JSON_DEPTH_MAX) -> Value:
 
 
 def node_value(node: WorknodeId) -> Value:
-    """Return the stored field value that is a reference to the tree item *node*."""
+    """Return the value that refers to an item."""
     return (TAG_NODE, node)
 
 
 def node_of(value: object) -> WorknodeId | None:
-    """Return the id of the tree item that a field value refers to; None if not a reference."""
+    """Return the id of the item that a field value refers to; None if not a reference."""
     match value:
         case (tag, bytes(node)) if tag == TAG_NODE:
             return WorknodeId(node)

@@ -44,7 +44,7 @@ class Authorship(TypedDict):
 
 
 class WorknodeSummary(TypedDict):
-    """The JSON keys that identify a tree item in a response: ids, type, title and status."""
+    """The keys that identify an item in a response: ids, kind, title and status."""
 
     id: str
     short: str
@@ -54,7 +54,7 @@ class WorknodeSummary(TypedDict):
 
 
 class WorknodeView(WorknodeSummary):
-    """The full JSON document of a tree item, as the API returns it."""
+    """The full JSON document of an item, as the API returns it."""
 
     parent: str | None
     path: str
@@ -68,7 +68,7 @@ class WorknodeView(WorknodeSummary):
 
 
 def kind_of(store: Store, node: WorknodeId) -> str:
-    """Return a tree item's type (kind), such as `task`; empty if it was not validly created."""
+    """Return an item's kind; empty if it was not validly created."""
     creation = store.creation(node)
     if creation is not None:
         return creation[1].kind
@@ -76,7 +76,7 @@ def kind_of(store: Store, node: WorknodeId) -> str:
 
 
 def status_of(reader: FieldReader, kind: Kind) -> Json:
-    """Return a tree item's status, or the default status of its type if none is set."""
+    """Return an item's status, or the default status of its kind if none is set."""
     known = kind.field("status")
     if known is None:
         return None
@@ -98,12 +98,12 @@ def worknode_view(
     label: Label | None = None,
 ) -> WorknodeView:
     """
-    Return one tree item as the JSON document that the API shows.
+    Return one item as the JSON document that the API shows.
 
     Args:
         replica: The replica to read.
         node: Any item id. For an unknown item, the document has only the id.
-        registry: The item types that define the fields; by default the replica's.
+        registry: The kinds that define the fields; by default the replica's.
         label: Maps an author's key to a name; by default the replica's member names.
     """
     return Views(replica, registry=registry, label=label).view(node)
@@ -112,7 +112,7 @@ def worknode_view(
 @define
 class Views:
     """
-    Builds the JSON documents (views) of many tree items, and caches what they share.
+    Builds the views of many items, and caches what they share.
 
     It caches paths, so it is valid only until the replica applies its next operation.
     """
@@ -135,7 +135,7 @@ class Views:
         self._secrets = secrets_of(self.replica)
 
     def view(self, node: WorknodeId) -> WorknodeView:
-        """Return the full JSON document of one tree item."""
+        """Return the full JSON document of one item."""
         return LazyView(self, node).as_dict()
 
     def brief(self, node: WorknodeId) -> WorknodeSummary:
@@ -272,10 +272,10 @@ class Views:
 
 class LazyView(Mapping[str, Json]):
     """
-    A tree item's JSON document as a mapping in which each key is computed on first use.
+    An item's view as a mapping in which each key is computed on first use.
 
     It is valid until the replica applies its next operation. Reading one or two keys costs a
-    quarter of building the whole document.
+    quarter of a whole view.
     """
 
     __slots__ = ("_computed", "_place", "kind", "node", "reader", "views")
@@ -299,7 +299,7 @@ class LazyView(Mapping[str, Json]):
         return sum(1 for _ in self)
 
     def as_dict(self) -> WorknodeView:
-        """Compute all keys of the item's JSON document, and return them as a plain dict."""
+        """Return all keys, as a plain document."""
         return cast("WorknodeView", {name: self[name] for name in self})
 
     @property

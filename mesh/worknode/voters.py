@@ -16,12 +16,7 @@ _CELL: Final[CellKey] = (NS_CONFIG, FIELD, REGISTER)
 
 
 def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[NodeKey, ...]]:
-    """
-    Return the nearest item at or above *node* that configures consensus nodes, and their keys.
-
-    In that subtree, a majority of those nodes must approve each claim on a task that may never have
-    two holders (an exclusive task), and each write to a field that requires consensus.
-    """
+    """Return the nearest item at or above *node* that lists voters, and their keys."""
     ancestor: WorknodeId | None = node
     while ancestor is not None:
         keys = voters_at(store, ancestor)
@@ -32,21 +27,13 @@ def nearest_voters(store: Store, node: WorknodeId) -> tuple[WorknodeId, tuple[No
 
 
 def voters_at(store: Store, node: WorknodeId) -> tuple[NodeKey, ...]:
-    """
-    Return the public keys of the consensus nodes configured on this item, not on an ancestor.
-
-    Those nodes vote on the task claims and field writes in its subtree that need a majority.
-    """
+    """Return the voters that *node* itself lists, not an ancestor."""
     record = store.worknodes.get(node)
     cell = None if record is None else record.cells.get(_CELL)
     return keys_of(cell.value) if isinstance(cell, RegisterCell) else ()
 
 
 def keys_of(value: Value) -> tuple[NodeKey, ...]:
-    """
-    Decode a subtree's `voters` setting into sorted public keys.
-
-    It lists the nodes that vote on the task claims and field writes there that need a majority.
-    """
+    """Decode a `voters` setting into sorted public keys."""
     items = value[1:] if isinstance(value, tuple) and value[0] == TAG_LIST else ()
     return tuple(sorted(NodeKey(key) for key in items if isinstance(key, bytes)))
