@@ -72,7 +72,7 @@ class Agents(Watcher):
                 self._schedule(Agent(host, f"@agent:{number}:0" if number else ""))
 
     def stop(self) -> None:
-        """Stop all simulated agents, so that they no longer claim or finish tasks."""
+        """Stop starting and finishing tasks."""
         self.is_stopped = True
 
     def _schedule(self, agent: Agent) -> None:

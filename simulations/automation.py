@@ -33,7 +33,7 @@ RUN_MS: Final = 60_000
 
 @define(eq=False)
 class AutomationLoad(Watcher):
-    """Runs the automation controllers (triggers and schedules) of all simulated hosts."""
+    """Runs the trigger controllers of all hosts."""
 
     world: World
     is_stopped: bool = False
@@ -48,7 +48,7 @@ class AutomationLoad(Watcher):
             self.world.after(self.world.random.randrange(STEP_US), self._step, host)
 
     def stop(self) -> None:
-        """Stop running triggers and schedules on the simulated hosts."""
+        """Stop running triggers and schedules on the hosts."""
         self.is_stopped = True
         for host in self.world.hosts:
             self._track_uptime(host, is_steady=False)
@@ -94,7 +94,7 @@ class AutomationLoad(Watcher):
 
     def was_available(self, at_ms: int) -> bool:
         """
-        Whether some simulated host could have fired a trigger that was due at *at_ms*.
+        Whether some host could have fired a trigger that was due at *at_ms*.
 
         It must have run with a correct clock for `RUN_MS` within the trigger's catch-up window.
         """

@@ -1,4 +1,4 @@
-"""A simulated host's file store. It survives crashes, and serves the disk I/O of file transfer."""
+"""A host's file store. It survives crashes, and serves the disk I/O of file transfer."""
 
 from __future__ import annotations
 
@@ -16,11 +16,7 @@ JOB_US: Final = 500
 
 @define(eq=False)
 class Blobs:
-    """
-    A simulated host's complete and partly downloaded files, in memory, by content hash.
-
-    In the simulator, the identifier (subject) by which peers request a file is also its hash.
-    """
+    """A host's complete and partial files, in memory, by hash, which is also their subject here."""
 
     complete: dict[bytes, bytes] = field(factory=dict)
     partial: dict[bytes, bytes] = field(factory=dict)

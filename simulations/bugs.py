@@ -232,7 +232,7 @@ def ignores_expiry(original: Callable[..., Any]) -> object:
 
 
 def reverts_without_events(original: Callable[..., None]) -> object:
-    """Seeded bug: emit no change events when log entries become invalid and are reverted."""
+    """Emit no events for entries that become invalid."""
 
     def fold_due(fold: Any, hlc: int) -> None:
         fold.corrected.clear()
@@ -287,7 +287,7 @@ def never_helps(_original: Callable[..., Any]) -> object:
 
 @contextmanager
 def expires_live_leases() -> Iterator[None]:
-    """Seeded bug: treat every node as unresponsive, so that its task leases appear expired."""
+    """Treat every holder as unresponsive."""
     with (
         patched("mesh.swarm.offers", "missing", lambda _: lambda beats, *_: set(beats.heard)),
         patched("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=True)),

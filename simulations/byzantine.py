@@ -7,7 +7,7 @@ engine's, and can sign only with its own key. It takes over only after every hon
 all the host's acknowledged writes, none with a future timestamp, and accepts no client writes
 afterwards. The checkers therefore know which of its writes may be visible.
 
-`simulations.attacks` defines the attacks, and a scheduled fault (`Strike`) starts and ends them.
+`simulations.attacks` defines the attacks, and a `Strike` starts and ends them.
 """
 
 from __future__ import annotations
@@ -53,24 +53,24 @@ MessageFilter = Callable[[int, bytes], bytes | None]
 
 @define(eq=False)
 class Attacker(Watcher):
-    """The Byzantine attacker that takes over one simulated host for the rest of a run."""
+    """The Byzantine attacker that takes over one host for the rest of a run."""
 
     world: World
     host: Host
     random: Random
     is_compromised: bool = False
-    #: The active kinds of attack, with the number of scheduled faults that request each.
+    #: The active kinds of attack, with the number of strikes that request each.
     kinds: Counter[str] = field(factory=Counter)
     filters: dict[str, MessageFilter] = field(factory=dict)
     #: Received (link, message) pairs, oldest first.
     received: deque[tuple[int, bytes]] = field(factory=lambda: deque(maxlen=RECEIVED_MAX))
-    #: The two branches of each of its forked logs.
+    #: The two branches of each of its forked lanes.
     branches: dict[str, tuple[list[Entry], list[Entry]]] = field(factory=dict)
     #: Entries with invalid signatures, which no host may ever store.
     forged: dict[bytes, None] = field(factory=dict)
     #: Keys that it admitted with grants that must be invalid.
     accomplices: dict[NodeKey, None] = field(factory=dict)
-    #: Tree items created by log entries that must be invalid.
+    #: Items created by entries that must be invalid.
     created: dict[WorknodeId, None] = field(factory=dict)
     #: The number of messages that it injected.
     injected: int = 0
@@ -79,7 +79,7 @@ class Attacker(Watcher):
 
     def compromise(self) -> bool:
         """
-        Let the attacker take over its simulated host, and return whether it now controls it.
+        Let the attacker take over its host, and return whether it now controls it.
 
         The takeover is postponed until all honest hosts store the host's earlier writes, its clock
         is not ahead, and the other honest hosts are connected without it.
@@ -149,7 +149,7 @@ class Attacker(Watcher):
 
     @property
     def ends(self) -> list[End]:
-        """The compromised host's peer connections that have completed the handshake, in order."""
+        """The compromised host's links that have completed the handshake, in order."""
         host = self.host
         if not self.is_compromised or not host.is_up or host.is_paused:
             return []
@@ -161,7 +161,7 @@ class Attacker(Watcher):
         ]
 
     def inject(self, end: End, message: Message | bytes) -> None:
-        """Send a peer a message of the attacker's own making, on the connection *end*."""
+        """Inject a message."""
         data = message if isinstance(message, bytes) else encode_message(message)
         self.injected += 1
         self.world.network.send(self.host, end.link, data)
@@ -179,11 +179,7 @@ class Attacker(Watcher):
         return self.host.running.replica.mesh_id
 
     def log(self, lane: int) -> list[Entry]:
-        """
-        Return the entries that the attacker's node has signed in one of its logs, from its disk.
-
-        *lane* selects the log of grants and revocations (0) or of data writes (1).
-        """
+        """Return the entries of one of the attacker's own lanes, from its disk."""
         own = self.host.signer.public
         entries = [stored.entry for stored in self.host.disk.store.entries()]
         return [e for e in entries if e.header.author == own and e.header.lane == lane]
@@ -194,15 +190,15 @@ class Attacker(Watcher):
         return max(wall_ms << COUNTER_BITS, after.header.hlc + 1 if after else 0)
 
     def victim(self) -> Host:
-        """Choose a random honest host as the target of an attack."""
+        """Choose an honest host."""
         return self.random.choice(self.world.honest)
 
 
 def recruit(world: World, host: Host) -> Attacker | None:
     """
-    Assign a Byzantine attacker to a simulated host and return it; the takeover comes later.
+    Return an attacker for *host*, which takes over later.
 
-    Returns None if the host must stay honest: it created the mesh or is already excluded from the
+    Returns None if the host must stay honest: it is the founder or is already excluded from the
     checks, or too few connected honest hosts would remain.
     """
     if host.attacker is not None:
@@ -223,7 +219,7 @@ def recruit(world: World, host: Host) -> Attacker | None:
 
 
 def _is_replicated(world: World, host: Host) -> bool:
-    """Whether every other honest simulated host has stored all log entries signed by *host*."""
+    """Whether every other honest host has stored all entries signed by *host*."""
     author = host.signer.public
     own = tuple(s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author)
     return all(

@@ -1,5 +1,5 @@
 """
-A simulated host's wall and monotonic clocks, as functions of the true simulation time.
+A host's wall and monotonic clocks, as functions of the true simulation time.
 
 The wall clock can drift, jump and freeze; the monotonic clock only shares its drift. All arithmetic
 uses integers, so a run is identical on every machine.
@@ -20,7 +20,7 @@ _MILLION: Final = 1_000_000
 
 @define
 class HostClock:
-    """One simulated machine's wall and monotonic clocks, which faults can make inaccurate."""
+    """One host's view of the time."""
 
     #: The simulation time of the last adjustment, and both clocks' readings then, in µs.
     _since_us: int = 0

@@ -34,7 +34,7 @@ from simulations.watch import Progress
 
 
 def _format_group(group: str) -> list[str]:
-    """Format the fault kinds of one category, such as `disk`, as wrapped lines for the help."""
+    """Format a group's fault kinds as short lines."""
     lines = wrap(", ".join(GROUPS[group]), 60)
     return [f"  {group if at == 0 else '':<12}{line}" for at, line in enumerate(lines)]
 
@@ -184,7 +184,7 @@ def options(function: F) -> F:
 
 def plans_of(request: Request) -> list[Plan]:
     """
-    Turn the command-line options into the parameters (`Plan`) of one simulation run per seed.
+    Return one plan for each requested seed.
 
     Raises:
         click.BadParameter: An option names an invalid fault, region or fault index.
@@ -327,10 +327,9 @@ def format_result(result: Result) -> str:
 
 def _format_work(result: Result) -> list[str]:
     """
-    Format the tasks done and the total time, for a simulation of several geographic regions.
+    Format which regions did whose tasks, and how long it took.
 
-    Each task is assigned to a region, but idle agents elsewhere may run it. `eu for us-east 5`
-    means that agents in `eu` ran five tasks assigned to `us-east`.
+    `eu for us-east 5` means that agents in `eu` ran five tasks assigned to `us-east`.
     """
     took = _seconds(result.makespan_s)
     if result.at_home_s is not None:

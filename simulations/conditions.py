@@ -33,16 +33,12 @@ WORST: Final[dict[str, Callable[[list[float]], float]]] = {
 
 
 def _ignore(_what: str) -> None:
-    """Do nothing: the default callback for when an injected fault takes effect."""
+    """Ignore a fault notification."""
 
 
 @define(eq=False)
 class NetworkConditions:
-    """
-    The simulated network's current partitions, latency, bandwidth and error rates.
-
-    Simulated hosts are identified by number.
-    """
+    """The network's current partitions, latency, bandwidth and error rates, by host number."""
 
     latency: Latency = MODELS["lan"]
     #: Called when a fault takes effect.
@@ -71,11 +67,11 @@ class NetworkConditions:
     _baseline: dict[str, float | None] = field(factory=dict)
 
     def reaches(self, source: int, target: int) -> bool:
-        """Whether packets from simulated host *source* currently reach host *target*."""
+        """Whether packets from host *source* currently reach host *target*."""
         return not self._cuts or (source, target) not in self._cuts
 
     def cut(self, pairs: Iterable[tuple[int, int]]) -> None:
-        """Block packets between these (source, target) hosts, until a matching `restore` call."""
+        """Cut these directed paths. Each `cut` is undone by one `restore`."""
         self.path_changes += 1
         self._cuts.update(pairs)
 
@@ -101,11 +97,7 @@ class NetworkConditions:
         setattr(self, name, WORST[name](self._active[name]))
 
     def undo_degrade(self, name: str, value: float) -> None:
-        """
-        Withdraw the *value* that one fault applied to the network property *name*.
-
-        Does nothing if `clear` has already removed all faults.
-        """
+        """Remove one fault's *value*. Does nothing after `clear`."""
         active = self._active.get(name, [])
         if value in active:
             active.remove(value)
@@ -123,7 +115,7 @@ class NetworkConditions:
         self.loss = self.drop = self.duplicate = self.reorder = self.flip = 0.0
 
     def cuts(self) -> list[tuple[int, int]]:
-        """Return the (source, target) host pairs between which packets are blocked, sorted."""
+        """Return the directed paths that are cut, sorted."""
         return sorted(self._cuts)
 
     def delay_us(self, source: tuple[int, str], target: tuple[int, str], random: Random) -> int:

@@ -40,16 +40,12 @@ SPREAD_US: Final = 20_000
 
 @define(eq=False)
 class ConsensusFieldLoad(Watcher):
-    """
-    A workload in which all simulated hosts race to change the same Raft-replicated fields.
-
-    There is one such field on each of the tree items in *nodes*.
-    """
+    """One agent per host; all race to change the same consensus field of the items *nodes*."""
 
     world: World
     nodes: Sequence[WorknodeId]
     is_stopped: bool = False
-    #: By tree item: the changes that received a reply or never will.
+    #: By item: the changes that received a reply or never will.
     history: dict[WorknodeId, list[Change]] = field(factory=lambda: defaultdict(list))
     #: How many changes succeeded, lost a race, were refused, or have an unknown outcome.
     succeeded: int = 0
@@ -68,7 +64,7 @@ class ConsensusFieldLoad(Watcher):
         self._schedule()
 
     def stop(self) -> None:
-        """Stop the simulated hosts from proposing new values for the Raft-replicated fields."""
+        """Stop making changes."""
         self.is_stopped = True
 
     def _schedule(self) -> None:
@@ -103,11 +99,7 @@ class ConsensusFieldLoad(Watcher):
         host.put(DecideValue(request, group.keys, group.lot, node, NS_PLAIN, FIELD, after, value))
 
     def decided_value(self, host: Host, node: WorknodeId) -> str:
-        """
-        Return the latest value that *host* knows Raft to have decided for a test field.
-
-        That is the field `FIELD` of the tree item *node*, which all simulated hosts race to change.
-        """
+        """Return the latest decided value of `FIELD` of the item *node* that *host* knows."""
         store = host.running.replica.store
         level = level_of(store, node, FIELD)
         found = None if level is None else latest_decision(store, node, level, NS_PLAIN, FIELD)

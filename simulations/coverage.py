@@ -1,5 +1,5 @@
 """
-Coverage: how often each invariant checker has run after each kind of fault.
+Coverage: how often each checker has run after each kind of fault.
 
 A (fault, checker) pair is covered once when, after the fault took effect, the checker makes a check
 that could have failed. For per-message faults, occurrences with no check between them count once.
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @define(eq=False)
 class Coverage(Watcher):
-    """Counts how often each invariant checker ran after each fault kind in one simulation."""
+    """Counts how often each checker ran after each fault kind in one simulation."""
 
     checkers: Sequence[Checker]
     #: By fault kind: each checker's count of checks when that kind last took effect.
@@ -42,7 +42,7 @@ class Coverage(Watcher):
                 self._counts[key(kind, checker.NAME)] += 1
 
     def tally(self) -> dict[str, int]:
-        """Return how often each invariant checker ran after each kind of injected fault."""
+        """Return how often each checker ran after each kind of injected fault."""
         found = Counter(self._counts)
         for kind, since in self._since.items():
             for checker, before in zip(self.checkers, since, strict=True):
@@ -52,7 +52,7 @@ class Coverage(Watcher):
 
 
 def key(fault: str, checker: str) -> str:
-    """Return the key for counting how often an invariant *checker* ran after a kind of *fault*."""
+    """Return the tally key of a fault and a checker."""
     return f"{fault} × {checker}"
 
 
@@ -68,7 +68,7 @@ def undercovered(
     tally: Mapping[str, int], *, faults: Iterable[str], checkers: Iterable[str], least: int
 ) -> dict[str, int]:
     """
-    Return the (fault kind, invariant checker) pairs that were tested fewer than *least* times.
+    Return the (fault kind, checker) pairs that were tested fewer than *least* times.
 
     A pair is tested each time the checker runs after a fault of that kind.
     """

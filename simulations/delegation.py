@@ -1,8 +1,8 @@
 """
 A workload in which an idle region needs a temporary grant to run another region's tasks.
 
-Each region's nodes may work only in their own task group (swarm). The group of the first host's
-region accepts helpers. Every host runs the product's `Delegation` controller, which issues grants.
+Each region's nodes may work only in their own swarm. That of the first host's region accepts
+helpers. Every host runs the product's `Delegation` controller, which issues grants.
 """
 
 from __future__ import annotations
@@ -31,13 +31,7 @@ STEP_US: Final = SECOND_US
 
 @define(eq=False)
 class DelegationLoad:
-    """
-    A workload in which idle nodes get permission to run tasks assigned to another data centre.
-
-    Each simulated host may at first claim only the tasks of its own data centre (region). Every
-    host runs the production controller that issues idle nodes temporary grants, here on the first
-    host's group of tasks.
-    """
+    """Runs the controllers of all hosts that issue grants to helpers from other regions."""
 
     world: World
     checker: DelegatedGrants = field(init=False)
@@ -72,7 +66,7 @@ class DelegationLoad:
 
 
 def may_claim(host: Host, task: WorknodeId) -> bool:
-    """Whether the simulated host has a grant that permits it to claim *task*."""
+    """Whether the host has a grant that permits it to claim *task*."""
     replica = host.running.replica
     rights = Permissions(replica.store, replica.entry_store.ledger, host.now.wall_ms)
     return bool(rights.on(replica.author, task, CLAIM))

@@ -56,7 +56,7 @@ class Disk:
         self.full_faults = self.slow_us = 0
 
     def begin(self, records: Sequence[Record]) -> int:
-        """Start a simulated disk commit of *records*, and return how long it will take, in µs."""
+        """Start a commit and return its duration in µs."""
         self._in_progress = records
         entries = sum(type(record) is PutEntry for record in records)
         return COMMIT_US + ENTRY_US * entries + self.slow_us
@@ -100,9 +100,9 @@ class Disk:
 
     def copy(self) -> Disk:
         """
-        Copy the simulated disk, for a backup or to run the same node on a second machine.
+        Return a copy, for a backup or a cloned home. Cost: O(entries).
 
-        Only an in-memory store can be copied. Cost: O(log entries).
+        Only an in-memory store can be copied.
         """
         assert isinstance(self.store, MemoryStore)
         return Disk(self.store.copy())

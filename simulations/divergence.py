@@ -17,7 +17,7 @@ INTERVAL_S: Final = 1
 
 @define(eq=False)
 class Divergence:
-    """Measures how long the running honest hosts of a simulation store different log entries."""
+    """Measures how long the running honest hosts store different entries."""
 
     world: World
     #: The total and the longest continuous divergence, in virtual seconds.
@@ -28,12 +28,12 @@ class Divergence:
     _current_s: int = 0
 
     def begin(self) -> None:
-        """Start comparing the simulated hosts' logs once per second, until `end` is called."""
+        """Compare the hosts' logs once per second, until `end`."""
         self.began_s = self.world.now_s
         self._schedule()
 
     def end(self) -> None:
-        """Stop comparing the simulated hosts' logs, and record the time."""
+        """Stop comparing, and record the time."""
         self.ended_s = self.world.now_s
 
     def _schedule(self) -> None:

@@ -1,13 +1,13 @@
 """
 A simulated operator who runs `mesh doctor --repair` on hosts that need it, after a delay.
 
-A node with unreadable log entries is rebuilt from the rest, and one whose own log is shorter than
-its peers' copies is recovered. Both use the production code (`mesh.replica.repair.rebuild`),
-without files and checksums.
+A node with unreadable entries is rebuilt from the rest, and one whose own log is shorter than its
+peers' copies is recovered. Both use the production code (`mesh.replica.repair.rebuild`), without
+files and checksums.
 
 A repaired node writes nothing until every member has reported how much of the node's log it stores.
-Members that are not simulated hosts, or never connect to it, never do. When only those remain and
-the log is recovered, the operator ends the wait (`--accept-absent`).
+Members that are not hosts, or never connect to it, never do. When only those remain and the log is
+recovered, the operator ends the wait (`--accept-absent`).
 
 The operator starts checking only after a fault that may need a repair.
 """
@@ -72,7 +72,7 @@ class Doctor:
     _is_started: bool = False
 
     def start(self) -> None:
-        """Start checking the simulated hosts periodically for needed repairs; idempotent."""
+        """Start checking the hosts periodically for needed repairs; idempotent."""
         if not self._is_started:
             self._is_started = True
             self.world.after(ROUND_US, self._round)
@@ -110,12 +110,7 @@ def _is_write_blocked(store: Store) -> bool:
 
 
 def _is_stuck_waiting(host: Host) -> bool:
-    """
-    Whether a node that lost disk data now awaits only members that will never report to it.
-
-    To avoid reusing a sequence number in its own log, such a node waits for every member to report
-    how much of that log it stores.
-    """
+    """Whether a recovering host waits only for members that will never report to it."""
     recovery = host.running.replica.recovery
     if not recovery.is_active or recovery.mode == WAIT_FOR_ONE or host.is_committing:
         return False
@@ -126,7 +121,7 @@ def _is_stuck_waiting(host: Host) -> bool:
 
 
 def _can_connect(host: Host, other: Host) -> bool:
-    """Whether two simulated hosts can connect: one knows or can discover the other's address."""
+    """Whether two hosts can connect: one knows or can discover the other's address."""
     knows_address = other.address in host.hints or host.address in other.hints
     return knows_address or host.is_open or other.is_open
 

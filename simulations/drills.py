@@ -69,7 +69,7 @@ def _attack(kind: str) -> Strike:
 
 @frozen
 class Drill:
-    """A deliberately injected bug, and the simulation run and checkers that should detect it."""
+    """A seeded bug, and the run and checkers that should detect it."""
 
     about: str
     plant: Callable[[], AbstractContextManager[None]]

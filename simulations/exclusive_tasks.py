@@ -1,8 +1,7 @@
 """
 Agents that compete for exclusive tasks while voters change, and a mutual exclusion check.
 
-A claim on an exclusive task needs a quorum certificate from a majority of the voting nodes. An
-agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
+An agent holds a task from the reply to its claim until it releases it or its host dies. A restarted
 host releases its old claims, as a real node does for its agents.
 """
 
@@ -44,10 +43,9 @@ HANDOVER_RATE: Final = 0.5
 @define(eq=False)
 class ExclusiveTaskLoad(Watcher):
     """
-    A workload in which one agent per simulated host competes for a few exclusive tasks.
+    One agent per host; all compete for a few exclusive tasks.
 
-    Claiming such a task needs the approval of a majority of designated voting nodes, so that it has
-    one holder even during a partition. Raises `Violation` if two agents ever hold a task at once.
+    Raises `Violation` if two agents ever hold a task at once.
     """
 
     world: World
@@ -72,7 +70,7 @@ class ExclusiveTaskLoad(Watcher):
             self._schedule(host)
 
     def stop(self) -> None:
-        """Stop the simulated agents from claiming or releasing tasks."""
+        """Stop claiming tasks."""
         self.is_stopped = True
 
     def _schedule(self, host: Host) -> None:
@@ -111,11 +109,7 @@ class ExclusiveTaskLoad(Watcher):
         return {host.signer.public for host in self.world.hosts if host.is_gone}
 
     def _change_voters(self, host: Host) -> None:
-        """
-        Choose a new random set of voters: the nodes whose majority must approve an exclusive claim.
-
-        An ordinary task can be claimed on both sides of a partition; one marked exclusive cannot.
-        """
+        """Choose new voters at random."""
         present = [host.signer.public for host in self.world.hosts if not host.is_gone]
         keys = sorted(self.random.sample(present, VOTERS))
         root = host.running.replica.store.root
@@ -140,11 +134,7 @@ class ExclusiveTaskLoad(Watcher):
         self.world.submit(host, ReleaseTask(task))
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """
-        Handle a host's reply to its agent: claim a task once the voting nodes have approved.
-
-        When that claim is acknowledged in turn, record the agent as the task's holder.
-        """
+        """Follow the voters' permit with a claim; record the holder once that is acknowledged."""
         phase, task = self._requests.pop((host.number, reply.request), ("", WorknodeId(b"")))
         if phase == "permit" and isinstance(reply.value, bytes):
             record = host.running.replica.store.worknodes.get(task)
@@ -179,7 +169,7 @@ class ExclusiveTaskLoad(Watcher):
         self.acquired += 1
 
     def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
-        """Forget the held tasks and pending requests of the agent on a crashed host."""
+        """Drop the tasks of the host's agent."""
         self.holders = {t: number for t, number in self.holders.items() if number != host.number}
         self._requests = {
             key: request for key, request in self._requests.items() if key[0] != host.number

@@ -45,7 +45,7 @@ class _Download:
 
 @define(eq=False)
 class FileLoad(Watcher):
-    """A workload in which at least three simulated hosts download *count* files from each other."""
+    """A workload in which at least three hosts download *count* files from each other."""
 
     world: World
     count: int

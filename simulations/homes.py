@@ -1,4 +1,4 @@
-"""Creation of nodes' initial data (homes) on simulated disks, and of the grants that admit them."""
+"""Creation of homes on simulated disks, and of the grants that admit them."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ TICKET_MS: Final = 30 * 24 * 3_600_000
 
 
 def create_founder(disk: Disk, signer: Signer, name: str, nonce: bytes) -> Entry:
-    """Initialize the disk of the node that creates the mesh; return the first log entry."""
+    """Create the founder's home and return the genesis."""
     genesis = genesis_entry(signer, MESH_NAME, nonce=nonce, wall_ms=WALL_MS_START)
     disk.store.commit(founder_records(genesis, 1, mesh_name=MESH_NAME, name=name))
     return genesis
 
 
 def create_from_copy(host: Host, disk: Disk, name: str) -> None:
-    """Initialize a new member's simulated *disk* with a copy of the log entries on *host*."""
+    """Initialize a new member's simulated *disk* with a copy of the entries on *host*."""
     records: list[Record] = [
         PutEntry(stored.n, stored.entry, (), own=False) for stored in host.disk.store.entries()
     ]
@@ -76,26 +76,18 @@ def membership_request(
 
 
 def swarm_of(host: Host, region: str) -> WorknodeId:
-    """Return the id of the tree item (swarm) that groups the tasks of one geographic *region*."""
+    """Return the id of a region's swarm."""
     return worknode_id(host.running.replica.store.root, CLASS_SHARED, region.encode())
 
 
 def swarm_writes(host: Host, region: str) -> tuple[Write, ...]:
-    """
-    Return the writes that create a group of tasks (swarm) meant to run in *region*.
-
-    A region is the geographic location of some simulated hosts, such as `eu`.
-    """
+    """Return the writes that create a region's swarm."""
     create = Create(host.running.replica.store.root, "swarm", shared_key=region.encode())
     return create, SetRegister(swarm_of(host, region), NS_PLAIN, "region", region)
 
 
 def invitation_request(host: Host, key: SeedSigner, request: int) -> IssueGrant:
-    """
-    Build the engine request with which *host* authorizes an invitation to the mesh.
-
-    The grant lets the bearer of the invitation's *key* admit one new member.
-    """
+    """Build the request with which *host* lets a ticket's *key* admit one member."""
     until_ms = host.now.wall_ms + TICKET_MS
     return IssueGrant(
         request,
@@ -114,7 +106,7 @@ def invitation_request(host: Host, key: SeedSigner, request: int) -> IssueGrant:
 
 
 def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
-    """Build the invitation (ticket) for a new node, from a *grant* that *host* has issued."""
+    """Return the ticket for a join grant that *host* has issued."""
     replica = host.running.replica
     until_ms = host.now.wall_ms + TICKET_MS
     chain = replica.port.chain_of(grant)
@@ -122,7 +114,7 @@ def ticket_of(host: Host, grant: bytes, seed: bytes) -> Ticket:
 
 
 def create_from_ticket(host: Host, ticket: Ticket) -> None:
-    """Initialize a new member's simulated disk from its invitation (*ticket*) to the mesh."""
+    """Create a new member's home from its *ticket*."""
     facts = verify_ticket(ticket, by=host.world.decoder.scheme.verify)
     name, disk = host.name, host.disk
     grant = member_grant(ticket, facts, host.signer.public, name, host.now.wall_ms)

@@ -65,11 +65,7 @@ class CrashPoint:
 
 @define(eq=False)
 class Host:
-    """
-    A simulated machine that runs the real protocol engine with a simulated disk and clocks.
-
-    `engine` is None while its process is down.
-    """
+    """A simulated machine that runs the real engine. `engine` is None while its process is down."""
 
     world: World
     number: int
@@ -119,7 +115,7 @@ class Host:
 
     @property
     def is_up(self) -> bool:
-        """Whether the simulated host's node process exists, either running or paused."""
+        """Whether the host's node process exists, either running or paused."""
         return self.engine is not None
 
     @property
@@ -129,7 +125,7 @@ class Host:
 
     @property
     def running(self) -> Engine:
-        """The simulated host's protocol engine. The host's process must not be down."""
+        """The engine of a host that is up."""
         assert self.engine is not None, f"simulated host {self.name} is not running"
         return self.engine
 
@@ -139,7 +135,7 @@ class Host:
 
     @property
     def now(self) -> Now:
-        """The current readings of this simulated host's wall and monotonic clocks."""
+        """This host's clocks at this instant."""
         return self.clock.now(self.world.now_us)
 
     def next_request(self) -> int:
@@ -147,21 +143,21 @@ class Host:
         return self._requests
 
     def put(self, item: Input) -> None:
-        """Deliver an input to the simulated host's engine; it is lost if the host is down."""
+        """Deliver an input to the host's engine; it is lost if the host is down."""
         if self.engine is None:
             return
         self.inbox.append(item)
         self._process_inbox()
 
     def add_peer(self, address: Address) -> None:
-        """Configure the address of a peer for this simulated host to dial, also after restarts."""
+        """Configure the address of a peer for this host to dial, also after restarts."""
         self.hints[address] = found = Found(address, "configuration")
         self.put(found)
 
     # -- life cycle -----------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the simulated node process from its disk, unless the disk is damaged."""
+        """Start the process from its disk, unless the disk is damaged."""
         assert self.engine is None, f"{self.name} is already running"
         assert not self.is_gone, f"cannot start {self.name}: it was permanently removed"
         self.is_powered_off = False
@@ -182,11 +178,7 @@ class Host:
         self._begin()
 
     def restart(self, incarnation: int) -> None:
-        """
-        Start the simulated node process after a crash, unless it has been started since.
-
-        *incarnation* is the value of the host's start and crash counter just after that crash.
-        """
+        """Start the process, unless it has been started since *incarnation*."""
         if self.incarnation == incarnation and self.engine is None and not self.is_gone:
             self.start()
 
@@ -236,7 +228,7 @@ class Host:
         self.world.network.unplug(self, is_silent=is_power_loss)
 
     def pause(self) -> None:
-        """Suspend the simulated node process like SIGSTOP; inputs queue up until `resume`."""
+        """Suspend the process like SIGSTOP; inputs queue up until `resume`."""
         self.is_paused = True
         self.world.network.start_timeouts(self)
 
@@ -343,7 +335,7 @@ class Host:
         self._process_inbox()
 
     def clock_changed(self) -> None:
-        """Reschedule the engine's next timer after the simulated host's clock was adjusted."""
+        """Reschedule the engine's next timer after the host's clock was adjusted."""
         self._wake_us = None
         self._set_alarm()
 
@@ -425,11 +417,7 @@ class Host:
 
 
 def _handle(engine: Engine, item: Input, now: Now) -> list[Effect]:
-    """
-    Pass one input to the engine as a real node does, and return the I/O that it requests.
-
-    Invalid data from a peer closes that peer's connection; any other error is a bug and propagates.
-    """
+    """Handle one input like the real driver: bad bytes close the link, other errors are bugs."""
     try:
         return engine.handle(item, now)
     except RemoteError as error:

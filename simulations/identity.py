@@ -37,7 +37,7 @@ def tag_of(data: bytes) -> int:
 
 
 def seed_of(world_seed: int, name: str) -> bytes:
-    """Derive the private key seed of the node called *name* from the simulation's random seed."""
+    """The key seed of *name* in a world."""
     return hashlib.blake2b(f"{world_seed} {name}".encode(), digest_size=32).digest()
 
 
@@ -53,7 +53,7 @@ class Scheme(Protocol):
 
 @define(eq=False)
 class Ed25519:
-    """Real Ed25519 signatures, with each verification result cached for all simulated hosts."""
+    """Real signatures, each verified once for all hosts."""
 
     _known: dict[tuple[bytes, bytes, bytes], bool] = field(factory=dict)
 
@@ -83,11 +83,7 @@ def _mac(seed: bytes, data: bytes) -> bytes:
 
 @define(eq=False)
 class StandIn:
-    """
-    A fast substitute for signatures in simulations: a hash keyed with the signer's secret seed.
-
-    Signatures by keys that it did not create are verified with Ed25519.
-    """
+    """A hash keyed with the signer's seed instead of a signature; Ed25519 for unknown keys."""
 
     _seeds: dict[bytes, bytes] = field(factory=dict)
 
@@ -109,7 +105,7 @@ SCHEMES: Final[dict[str, Callable[[], Scheme]]] = {"stand-in": StandIn, "ed25519
 
 @frozen
 class _CachingVerifier(Verifier):
-    """Verifies each log entry's signature only once for all the simulated hosts that receive it."""
+    """Verifies an entry's signature once for all hosts that share the object."""
 
     checked: dict[bytes, Entry] = field(factory=dict)
 
@@ -123,7 +119,7 @@ class _CachingVerifier(Verifier):
 
 @define(eq=False)
 class SharedDecoder:
-    """Decodes each log entry and peer message once, and shares the result among simulated hosts."""
+    """A shared cache of decoded entries and messages, which are immutable."""
 
     scheme: Scheme
     _entries: dict[bytes, Entry] = field(factory=dict)
@@ -133,27 +129,23 @@ class SharedDecoder:
 
     @property
     def verifier(self) -> Verifier:
-        """A log entry verifier that uses the caches shared by all simulated hosts."""
+        """Return the verifier for all hosts of the world."""
         return _CachingVerifier(self.entry, self.scheme.verify, self.data, self._checked)
 
     def entry(self, data: bytes) -> Entry:
-        """Decode a signed log entry, with caching. Raises FormError if it is malformed."""
+        """Decode a signed entry, with caching. Raises FormError if it is malformed."""
         found = self._entries.get(data)
         if found is None:
             found = self._entries[data] = decode_entry(data)
         return found
 
     def operations(self, entry: Entry) -> tuple[Op | None, ...]:
-        """Return the write operations in a log entry, with None in place of each malformed one."""
+        """Return the write operations in an entry, with None in place of each malformed one."""
         data = self.data(entry)
         return () if data is None or data.parsed is None else data.parsed
 
     def data(self, entry: Entry) -> Data | None:
-        """
-        Decode the batch of write operations in a log entry; None if it contains no such batch.
-
-        The result is cached by the entry's id, a hash that covers its body.
-        """
+        """Decode a data entry's body, else None. Cached by the id, which covers the body."""
         try:
             return self._bodies[entry.id]
         except KeyError:

@@ -1,10 +1,10 @@
 """
 The intruder: a member with a narrow grant that signs unauthorized operations.
 
-It has a key and a grant on one subtree, its *scope*. It is not a simulated host: its log entries
-are injected as if the hosts' peers had pushed them. Each entry is well-formed, chained and signed,
-and mixes authorized with unauthorized operations. The intruder knows which are which by
-construction, which gives the checkers an oracle independent of the replicas' validator.
+It has a key and a grant on one subtree, its *scope*. It is not a host: its entries are injected as
+if the hosts' peers had pushed them. Each entry is well-formed, chained and signed, and mixes
+authorized with unauthorized operations. The intruder knows which are which by construction, which
+gives the checkers an oracle independent of the replicas' validator.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ ENTRIES_MAX: Final = 400
 PUSHED_MAX: Final = 64
 #: Unauthorized operations per entry.
 ATTACKS_PER_ENTRY: Final = 3
-#: Other members' tree items and set elements that it remembers as targets.
+#: Other members' items and set elements that it remembers as targets.
 SEEN_MAX: Final = 64
 #: The seq at which it forks its log, if it does.
 FORK_AT: Final = 4
@@ -61,7 +61,7 @@ FORGED_INCREMENT: Final = 1 << 40
 
 @frozen
 class IntruderOp:
-    """A write by a simulated malicious member, its log position, and whether it is permitted."""
+    """An intruder's operation, its position in the log, and whether it is permitted."""
 
     entry: bytes
     index: int
@@ -71,11 +71,7 @@ class IntruderOp:
 
 @define(eq=False)
 class Intruder(Watcher):
-    """
-    A simulated malicious member that may write only in one subtree, but also writes outside it.
-
-    It first obtains that subtree (its scope) and a grant, and then writes until it is stopped.
-    """
+    """Obtains a scope and a grant, then writes inside and outside the scope until stopped."""
 
     world: World
     random: Random
@@ -103,12 +99,7 @@ class Intruder(Watcher):
         self.signer = decoder.scheme.signer(seed_of(self.world.seed, self.name))
 
     def start(self) -> None:
-        """
-        Start a simulated malicious member, which tests that hosts reject unauthorized writes.
-
-        It first obtains legitimate write access to one new subtree, and then also writes outside
-        it.
-        """
+        """Start by requesting a scope."""
         self.world.watch.add(self)
         self._request_admission()
 
@@ -189,7 +180,7 @@ class Intruder(Watcher):
         del self._adds[:-SEEN_MAX]
 
     def _remember(self, node: WorknodeId, parent: WorknodeId) -> None:
-        """Remember a tree item that this malicious member may not write to, as a target."""
+        """Remember an item that was created outside the scope."""
         root = root_worknode(self._mesh_id)
         if (parent == root or parent in self._nodes) and len(self._nodes) < SEEN_MAX:
             self._nodes[node] = None
@@ -214,7 +205,7 @@ class Intruder(Watcher):
         self._schedule()
 
     def _fork(self) -> None:
-        """Fork this malicious member's log: send two hosts versions with different last entries."""
+        """Fork the intruder's log: send two hosts versions with different last entries."""
         first = list(self.log)
         self.log.pop()
         self._sign()
@@ -257,7 +248,7 @@ class Intruder(Watcher):
         return self.random.sample(hosts, min(len(hosts), most or len(hosts)))
 
     def _push(self, host: Host, log: Sequence[Entry]) -> None:
-        """Deliver this malicious member's log entries that *host* lacks, as if from a peer."""
+        """Deliver the intruder's entries that *host* lacks, as if from a peer."""
         engine = host.running
         ready = sorted(link for link, state in engine.links.items() if state.hello is not None)
         if ready:
@@ -301,11 +292,7 @@ class Intruder(Watcher):
         return Op(ops.OP_CREATE, 0, worknode_id(parent, CLASS_OWN, key), (), payload)
 
     def _steal(self, _refs: list[bytes]) -> Op:
-        """
-        Build a forbidden move of another member's tree item into this malicious member's subtree.
-
-        Its write permission covers the destination but not the source.
-        """
+        """Move another member's item into the scope; only the destination is authorized."""
         return Op(ops.OP_MOVE, 0, self._victim(), (), ops.Move(self.scope, b"m"))
 
     def _archive(self, _refs: list[bytes]) -> Op:

@@ -1,5 +1,5 @@
 """
-Latency models: a local network, geographic regions, and a heavy tail.
+Latency models: a local network, regions, and a heavy tail.
 
 Each model is a function of the two hosts' regions and the simulation's random generator.
 """
@@ -49,7 +49,7 @@ def lan(_source: str, _target: str, random: Random) -> int:
 
 def wan(source: str, target: str, random: Random) -> int:
     """
-    Draw the one-way latency between two geographic regions, in µs, with jitter.
+    Draw the one-way latency between two regions, in µs, with jitter.
 
     Hosts in the same region, or in regions that `WAN_MS` does not list, get the latency of a LAN.
     """

@@ -51,9 +51,7 @@ class Change:
 
 def linearize(changes: Sequence[Change], first: str) -> list[Change] | None:
     """
-    Find a sequential order of compare-and-set *changes* that explains all their replies.
-
-    *first* is the register's initial value. Returns None if the history is not linearizable.
+    Return an order that explains all replies, starting from *first*, or None.
 
     Cost: O(changes) with little concurrency; at worst exponential in the number of concurrent
     changes.

@@ -1,5 +1,5 @@
 """
-Repeat small runs until every invariant checker has run often enough after every fault kind.
+Repeat small runs until every checker has run often enough after every fault kind.
 
     python -m simulations.meetings --until 100
 
@@ -112,7 +112,7 @@ def _spread(random: Random, kinds: list[str]) -> Iterator[Strike]:
 
 def load(path: Path, source: str) -> dict[str, Any]:
     """
-    Load the saved counts of how often each invariant checker ran after each kind of fault.
+    Load the saved counts of how often each checker ran after each kind of fault.
 
     Returns empty counts if the file is unreadable, or was not written for *source*, the hash of the
     current source code.
@@ -149,7 +149,7 @@ def add(tally: dict[str, Any], result: Result, cpu_s: float) -> None:
 
 def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) -> dict[str, Any]:
     """
-    Simulate until each invariant checker has run *least* times after each kind of fault.
+    Simulate until each checker has run *least* times after each kind of fault.
 
     Stops early if an invariant fails. Returns the accumulated counts.
 
@@ -171,7 +171,7 @@ def gather(path: Path, *, least: int = COVERAGE_MIN, most: int | None = None) ->
 
 
 def uncovered(tally: dict[str, Any], least: int) -> dict[str, int]:
-    """Return the (fault kind, invariant checker) pairs exercised fewer than *least* times."""
+    """Return the (fault kind, checker) pairs exercised fewer than *least* times."""
     return undercovered(tally["met"], faults=FAULTS, checkers=CHECKERS, least=least)
 
 

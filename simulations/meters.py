@@ -35,13 +35,13 @@ UP: Final = -3
 
 @define
 class Sample:
-    """The hosts' connectivity, divergence and queue depths at one instant of a simulation."""
+    """The world at one instant; lists are by host."""
 
     at_s: float
     #: Each host's connected component, identified by its lowest host number, or DOWN or PAUSED.
     #: This is the worst connectivity since the last sample.
     reach: list[int]
-    #: Distinct state hashes, and distinct sets of log entries, among honest hosts that are up.
+    #: Distinct state hashes, and distinct sets of entries, among honest hosts that are up.
     states: int
     frontiers: int
     #: Greatest depth of the queues since the last sample, over all hosts.
@@ -135,7 +135,7 @@ class Meters(Watcher):
         self._inbox = 0
 
     def _queues(self) -> dict[str, int]:
-        """Return the greatest current depth of each kind of queue over all simulated hosts."""
+        """Return the greatest current depth of each kind of queue over all hosts."""
         found = {"inputs in a batch": self._inbox, "bytes in a send buffer": 0}
         for host in self.world.up:
             counts = host.running.replica.counts()
@@ -148,7 +148,7 @@ class Meters(Watcher):
 
     def _reach(self) -> list[int]:
         """
-        Return each simulated host's connected component in the network, or DOWN or PAUSED.
+        Return each host's component, or DOWN or PAUSED.
 
         Two hosts share a component if they reach each other in both directions, even indirectly.
         """

@@ -52,17 +52,17 @@ class Network:
     octets: int = 0
     #: The messages and bytes sent by each host.
     sent: list[list[int]] = field(factory=list)
-    #: Per host: its open connection endpoints, by connection (link) number.
+    #: Per host: its open ends by link number.
     _ends: list[dict[int, End]] = field(factory=list)
     _opened: int = 0
 
     def add_host(self) -> None:
-        """Add an empty connection table and traffic counters for a new simulated host."""
+        """Add the state for one more host."""
         self._ends.append({})
         self.sent.append([0, 0])
 
     def links(self, host: Host) -> list[End]:
-        """Return the endpoints of a simulated host's open connections, oldest first."""
+        """Return a host's open ends, oldest first."""
         ends = self._ends[host.number]
         return [ends[link] for link in sorted(ends)]
 
@@ -295,7 +295,7 @@ class Network:
     # -- timeouts -------------------------------------------------------------------------------
 
     def paths_changed(self) -> None:
-        """Stall or resume simulated connections after a network partition began or ended."""
+        """Stall or resume connections after a partition began or ended."""
         for host in self.world.hosts:
             for end in self.links(host):
                 if self._is_receiving(end):
@@ -314,13 +314,13 @@ class Network:
                     self._pump(end)
 
     def start_timeouts(self, host: Host) -> None:
-        """Start the keepalive timeouts of all peers of a simulated host that stopped responding."""
+        """Start the keepalive timeouts of all peers of a host that stopped responding."""
         for end in self.links(host):
             self._start_timeout(end.peer)
 
     def resume_links(self, host: Host) -> None:
         """
-        Update keepalive timeouts when a paused simulated host resumes.
+        Update keepalive timeouts when a paused host resumes.
 
         Its peers' timeouts are cancelled, and its own start for peers that stopped responding.
         """

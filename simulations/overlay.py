@@ -1,5 +1,5 @@
 """
-Overlays: network topologies, defined by which peer addresses each simulated host is given.
+Overlays: network topologies, defined by which peer addresses each host is given.
 
 With `full`, hosts exchange addresses and every pair is connected, as in a real mesh of up to
 sixteen nodes. With `chosen`, they also exchange addresses but select their peers, as in a larger

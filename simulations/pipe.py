@@ -47,7 +47,7 @@ class End:
 
     @property
     def peer(self) -> End:
-        """The endpoint at the other side of this simulated connection."""
+        """The other side."""
         assert self.far is not None
         return self.far
 

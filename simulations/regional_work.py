@@ -50,7 +50,7 @@ BEGIN_S: Final = 30.0
 
 @define(eq=False)
 class RegionalAgent:
-    """A simulated agent that prefers its own geographic region's tasks, and its claimed task."""
+    """One agent, and the task that it holds."""
 
     host: Host
     session: str
@@ -63,11 +63,7 @@ class RegionalAgent:
 
 @define(eq=False)
 class WorkSharingLoad(Watcher):
-    """
-    A workload in which idle agents run tasks that are assigned to another geographic region.
-
-    It has a fixed number of agents per simulated host, and of tasks per region.
-    """
+    """A fixed number of agents per host and of tasks per region; idle agents help other regions."""
 
     world: World
     per_host: int
@@ -157,7 +153,7 @@ class WorkSharingLoad(Watcher):
         self.world.after(round(seconds * 1_000_000), self._poll, agent, agent.generation)
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:  # noqa: ARG002 - any event
-        """Wake a simulated host's idle agents on any change, since there may be new work."""
+        """Wake a host's idle agents on any change, since there may be new work."""
         idle = self._idle.get(host.number)
         if idle and not self.is_stopped:
             self._idle[host.number] = {}

@@ -17,7 +17,7 @@ from simulations.scenarios import plan_of
 
 @frozen
 class Regression:
-    """The parameters of a simulation run kept as a regression test, and the bug it found."""
+    """A plan, and what it found."""
 
     found: str
     plan: Plan

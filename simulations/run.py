@@ -68,7 +68,7 @@ class Plan:
     strikes: tuple[Strike, ...] | None = None
     #: Faults as text, which replace all others; see `simulations.strike_syntax`.
     strike_specs: tuple[str, ...] = ()
-    #: The indexes of the scheduled faults to keep; used to minimize a failure.
+    #: The indexes of the strikes to keep; used to minimize a failure.
     only: tuple[int, ...] | None = None
     latency: str = "lan"
     regions: tuple[str, ...] = ("",)
@@ -96,8 +96,8 @@ class Result:
     entries: int
     virtual_s: float
     strikes: int
-    #: When the load and faults began, and when the faults were healed. The times of scheduled
-    #: faults are relative to the first.
+    #: When the load and faults began, and when the faults were healed. The times of strikes are
+    #: relative to the first.
     began_s: float | None = None
     healed_s: float | None = None
     #: The total and the longest continuous time for which hosts differed under faults.
@@ -144,10 +144,10 @@ class Recovery:
 
 def strikes_of(plan: Plan) -> tuple[Strike, ...]:
     """
-    Return the full schedule of faults (strikes) of a simulation run, ignoring `plan.only`.
+    Return the plan's strikes, ignoring `plan.only`.
 
     Raises:
-        ValueError: A fault specification in `plan.strike_specs` is invalid.
+        ValueError: A text in `plan.strike_specs` is invalid.
     """
     if plan.strike_specs:
         context = StrikeContext(plan.seed, plan.nodes, plan.regions, plan.minutes)
@@ -167,8 +167,8 @@ def attempt(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) 
     Run a simulation, reporting an unexpected exception as a violation instead of raising it.
 
     A crash is then printed with its reproduction command and minimized, and does not stop other
-    runs. If the workload lets idle agents run tasks assigned to other geographic regions, the run
-    is repeated with that turned off, to compare the completion times.
+    runs. If the workload lets idle agents run other regions' tasks, the run is repeated with that
+    turned off, to compare the completion times.
     """
     result = simulate(plan, watchers=watchers, raises=False)
     if not plan.load.regional_agents or plan.load.stays_home or result.violations:
@@ -185,7 +185,7 @@ def simulate(
 
     Args:
         plan: The parameters of the run.
-        watchers: Factories for additional observers, such as those that collect a report's data.
+        watchers: Factories for additional watchers, such as those that collect a report's data.
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
@@ -265,7 +265,7 @@ def _crash(error: Exception) -> str:
 
 
 def _settle(world: World, plan: Plan) -> None:
-    """Create the simulated hosts, and let them connect before the workload and faults begin."""
+    """Create the hosts, and let them connect before the workload and faults begin."""
     edges = edges_of(plan.overlay, plan.nodes, plan.seed)
     is_open = plan.overlay == CHOSEN or None
     world.spawn(
@@ -279,7 +279,7 @@ def _settle(world: World, plan: Plan) -> None:
 
 
 def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> None:
-    """Run the simulated workload for its planned duration, injecting the scheduled faults."""
+    """Run the first phase: load and faults."""
     begin_us = world.now_us
     workload = Workload(world, plan.load.scaled(plan.pace))
     workload.start()
@@ -295,7 +295,7 @@ def _run_with_faults(world: World, plan: Plan, strikes: Sequence[Strike]) -> Non
 
 def recover(world: World) -> Recovery:
     """
-    Remove all injected faults, and require that the simulated hosts converge and stay converged.
+    Remove all injected faults, and require that the hosts converge and stay converged.
 
     Hosts with equal logs still differ while an entry is parked, so that time counts too.
 
@@ -351,7 +351,7 @@ def _require_fault_effect(world: World, strikes: int) -> None:
 
 def is_settled(world: World) -> bool:
     """
-    Whether the simulation has converged: all honest hosts are up and store the same log entries.
+    Whether the simulation has converged: all honest hosts are up and store the same entries.
 
     They must also report their honest peers as in sync, and accept writes again after any data
     loss.
@@ -373,7 +373,7 @@ def is_settled(world: World) -> bool:
 
 def _has_blocked_writer(world: World) -> bool:
     """
-    Whether some simulated host still refuses writes after losing part of its own log.
+    Whether some host still refuses writes after losing part of its own log.
 
     Such a host could reuse a sequence number, so it waits until every peer has reported how much of
     that log it stores; `Doctor` ends the wait for peers that it never connects to. Always returns
@@ -386,14 +386,14 @@ def _has_blocked_writer(world: World) -> bool:
 
 
 def _ahead_s(world: World) -> float:
-    """Return the seconds until no honest host's log entries are too far in the future to apply."""
+    """Return the seconds until no honest host's entries are too far in the future to apply."""
     wall_ms = WALL_MS_START + world.now_us // 1000
     last = max(milliseconds(host.running.replica.entry_store.clock.last) for host in world.honest)
     return max(0, last - SKEW_MS_MAX - wall_ms) / 1000
 
 
 def _has_parked(world: World) -> bool:
-    """Whether some host has postponed (parked) an honest host's log entry as future-dated."""
+    """Whether some host has parked an honest host's entry."""
     keys = {host.signer.public for host in world.honest}
     tables = [host.running.replica.table for host in world.honest]
     return any(table.authors[n] in keys for table in tables for n in table.parked)

@@ -73,7 +73,7 @@ def _one_long_fault(kind: str, share: float, *, amount: int = 0) -> Callable[[in
 
 
 def _storm(hosts: int, minutes: float) -> Strikes:
-    """Schedule faults that repeatedly kill and restart a different third of the simulated hosts."""
+    """Schedule faults that repeatedly kill and restart a different third of the hosts."""
     strikes: list[Strike] = []
     for wave in range(6):
         at_us, for_us = _span(minutes, 0.1 + 0.1 * wave, 0.15 + 0.1 * wave)
@@ -82,7 +82,7 @@ def _storm(hosts: int, minutes: float) -> Strikes:
 
 
 def _flapping(hosts: int, minutes: float) -> Strikes:
-    """Schedule a flapping link between two data centres, four drifting clocks and two crashes."""
+    """Schedule a flapping link between two regions, four drifting clocks and two crashes."""
     at_us, for_us = _span(minutes, 0.1, 0.8)
     # Use all hosts: cutting one pair would go unnoticed, since both have other peers.
     strikes = [Strike(at_us, for_us, "flapping", tuple(range(hosts)), 5_000)]

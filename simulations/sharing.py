@@ -55,12 +55,7 @@ COLLECT_AFTER: Final = (100_000, 50, 100_000)
 
 @frozen
 class SharingResult:
-    """
-    The result of one simulation in which agents in several data centres work off one backlog.
-
-    All tasks are assigned to one data centre (region), and the idle agents of the others claim them
-    too. The CPU time and memory are those of the whole simulation.
-    """
+    """The result of one run. CPU time and memory are those of the whole simulation."""
 
     nodes: int
     agents: int
@@ -101,7 +96,7 @@ class SharingResult:
 
 
 def region_latency(source: str, target: str, random: Random) -> int:
-    """Draw a message's one-way latency in µs; its mean is equal between any two data centres."""
+    """Draw a message's one-way latency in µs; its mean is equal between any two regions."""
     if source == target:
         return lan(source, target, random)
     return round(LATENCY_MS * 1000 * random.uniform(1 - JITTER, 1 + JITTER))
@@ -141,7 +136,7 @@ class ProgressReporter:
 
 def check_outcome(world: World, tasks: int) -> None:
     """
-    Check that all simulated hosts converge, and that each task was done exactly once.
+    Check that all hosts converge, and that each task was done exactly once.
 
     Raises:
         AssertionError: The hosts did not converge, or a task has no result or several.
@@ -163,7 +158,7 @@ def check_outcome(world: World, tasks: int) -> None:
 
 
 def settled_world(nodes: int, seed: int) -> World:
-    """Return a simulation of *nodes* connected hosts, spread over `REGIONS` data centres."""
+    """Return a simulation of *nodes* connected hosts, spread over `REGIONS` regions."""
     world = World(seed, latency=region_latency, beat_ms=BEAT_MS)
     is_large = nodes > ALL_PAIRS_MAX
     edges = edges_of(CHOSEN, nodes, seed) if is_large else None
@@ -183,7 +178,7 @@ def share(
     echo: Callable[[str], object] | None = None,
 ) -> SharingResult:
     """
-    Simulate agents in several data centres working off tasks that are all assigned to the first.
+    Simulate agents of several regions working off tasks that all belong to the first.
 
     Args:
         nodes: The number of machines.

@@ -1,5 +1,5 @@
 """
-Failure minimization: remove scheduled faults (strikes) for as long as the run still fails.
+Failure minimization: remove strikes for as long as the run still fails.
 
 Source: Zeller, Hildebrandt, Simplifying and isolating failure-inducing input, IEEE TSE 28(2), 2002
     (the ddmin algorithm, complements only).

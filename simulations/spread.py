@@ -4,7 +4,7 @@ The broadcast experiment: selected peers versus a full mesh, and the loss of hal
     python -m simulations.spread --nodes 200 --regions 8
     python -m simulations.spread --nodes 60 --regions 4 --full
 
-Each log entry must be sent to each host at least once; further copies are redundant. Hops are the
+Each entry must be sent to each host at least once; further copies are redundant. Hops are the
 connections between an entry's author and a receiver. The regions only influence which peers the
 hosts select: every connection has the latency of a local network.
 """
@@ -45,7 +45,7 @@ ENTRY_S: Final = 1.0
 
 @define(eq=False)
 class _TransmissionCounter(Watcher):
-    """Counts the log entries that simulated hosts send and store, and their maximum hops."""
+    """Counts the entries that hosts send and store, and their maximum hops."""
 
     world: World
     entries: int = 0
@@ -71,7 +71,7 @@ class Spread:
     """
     Broadcast metrics of one simulated topology.
 
-    They are the connections per host, the copies of a log entry sent per receiver, and the hops and
+    They are the connections per host, the copies of an entry sent per receiver, and the hops and
     time that an entry takes to reach all hosts.
     """
 
@@ -96,7 +96,7 @@ class Spread:
 
 @frozen
 class Loss:
-    """The peak connections per host, and time to converge, after half the simulated hosts die."""
+    """The peak connections per host, and time to converge, after half the hosts die."""
 
     links_most: int
     converged_s: float
@@ -117,7 +117,7 @@ def large_world(nodes: int, regions: int, *, is_full: bool = False, seed: int = 
 
 
 def links_of(host: Host) -> set[NodeKey]:
-    """Return the keys of the peers with which a simulated host has an established connection."""
+    """Return the host's linked peers."""
     return {state.peer for state in host.running.links.values() if state.hello is not None}
 
 
@@ -145,7 +145,7 @@ def lose_half(world: World, *, seed: int = 5) -> Loss:
 
 def measure(world: World, *, warm: int = WARM, counted: int = COUNTED) -> Spread:
     """
-    Write log entries one at a time on random simulated hosts, and measure their broadcast.
+    Write entries one at a time on random hosts, and measure their broadcast.
 
     Raises:
         AssertionError: An entry did not reach all hosts.

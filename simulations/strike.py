@@ -43,7 +43,7 @@ class Strike:
     amount: int = 0
 
     def __str__(self) -> str:
-        """Format the scheduled fault as one line."""
+        """Format the strike as one line."""
         targets = ",".join(map(str, self.hosts)) or "all"
         span = f" for {self.for_us / SECOND_US:.1f} s" if self.for_us else ""
         size = f" ({self.amount})" if self.amount else ""
@@ -51,18 +51,10 @@ class Strike:
 
 
 class Fault(Protocol):
-    """
-    A kind of fault that the simulator can inject, such as a partition or a crash.
-
-    Its only state is what `begin` stores for `end`.
-    """
+    """One kind of fault. Its only state is what `begin` stores for `end`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
-        """
-        Choose a random duration, targets and intensity for one occurrence of this fault.
-
-        *hosts* is the number of simulated hosts. The caller sets the start time.
-        """
+        """Draw one occurrence of this fault for *hosts* hosts. The caller sets `at_us`."""
 
     def begin(self, world: World, strike: Strike) -> None:
         """Inject the fault, and call `world.watch.fault_injected` when it takes effect."""

@@ -37,7 +37,7 @@ _AMOUNT_MIN: Final = {"flapping": 1, "restart_loop": 0, "drift": -999_999, "band
 
 @frozen
 class StrikeContext:
-    """The seed, hosts, geographic regions and duration of the simulation to inject faults into."""
+    """The seed, hosts, regions and duration of the simulation to inject faults into."""
 
     seed: int
     hosts: int
@@ -68,7 +68,7 @@ class StrikeContext:
 
 def parse_strikes(texts: Sequence[str], context: StrikeContext) -> tuple[Strike, ...]:
     """
-    Parse fault specifications, such as `2 kill at eu for 90s`, into scheduled faults, in order.
+    Parse fault specifications, such as `2 kill at eu for 90s`, into strikes, in order.
 
     Raises:
         ValueError: A specification is malformed, or does not fit the run's hosts or duration.
@@ -121,11 +121,7 @@ def _time_us(text: str | None) -> int | None:
 
 
 def _targets(parts: re.Match[str], context: StrikeContext, random: Random) -> list[tuple[int, ...]]:
-    """
-    Return the target hosts of each fault that one specification schedules.
-
-    An empty tuple means that the targets are to be drawn at random.
-    """
+    """Return each scheduled fault's hosts; empty if the fault kind should draw them."""
     named = context.parse_hosts(parts["hosts"]) if parts["hosts"] else ()
     width = max_targets(FAULTS[parts["kind"]])
     if width != 1:

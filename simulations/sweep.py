@@ -22,7 +22,7 @@ RUNS_PER_PROCESS_MAX = 50
 
 
 class ClusterMissing(Exception):
-    """Raised when runs should execute on a cluster, but Dask's `distributed` is not installed."""
+    """Runs should execute on a cluster, but Dask's `distributed` is not installed."""
 
 
 def cores() -> int:

@@ -45,13 +45,13 @@ def source_digest() -> str:
 
 
 def empty() -> dict[str, Any]:
-    """Return an empty record of the simulation runs performed on each source code version."""
+    """Return an empty tally."""
     return {"schema_version": SCHEMA_VERSION, "next_seed": 0, "found": [], "sources": {}}
 
 
 def load(path: Path) -> dict[str, Any]:
     """
-    Load the record (tally) of past simulation runs from *path*; empty if there is no file.
+    Load the tally of past runs from *path*; empty if there is no file.
 
     Raises:
         click.ClickException: The file is not valid JSON, or has another schema version.
@@ -72,7 +72,7 @@ def load(path: Path) -> dict[str, Any]:
 
 
 def save(path: Path, tally: dict[str, Any]) -> None:
-    """Write the record (tally) of past simulation runs to *path* as JSON, atomically."""
+    """Write the tally to *path* as JSON, atomically."""
     path.parent.mkdir(exist_ok=True)
     temporary = path.with_suffix(".new")
     temporary.write_text(json.dumps(tally, indent=1, sort_keys=True) + "\n", encoding="utf-8")

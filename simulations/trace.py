@@ -21,13 +21,13 @@ _PREFIX: Final = Struct("<QIH")
 
 @define
 class Trace:
-    """A running hash of all simulated hosts' inputs, which shows if two runs were identical."""
+    """A running hash of all hosts' inputs, which shows if two runs were identical."""
 
     inputs: int = 0
     _hash: hashlib.blake2b = field(factory=lambda: hashlib.blake2b(digest_size=16))
 
     def note(self, at_us: int, host: int, inputs: Sequence[Input]) -> None:
-        """Add a batch of one simulated host's engine inputs to the run's hash."""
+        """Hash one batch of a host."""
         update = self._hash.update
         self.inputs += len(inputs)
         for item in inputs:
@@ -40,10 +40,10 @@ class Trace:
                 update(repr(item).encode())
 
     def event(self, at_us: int, host: int, what: str) -> None:
-        """Add an event that affected a simulated host from outside its engine to the run's hash."""
+        """Add an event that affected a host from outside its engine to the run's hash."""
         self._hash.update(_PREFIX.pack(at_us, 1, host))
         self._hash.update(what.encode())
 
     def hexdigest(self) -> str:
-        """Return the hash of the simulation's inputs so far, as 32 hex digits."""
+        """The hash so far, 32 hex digits."""
         return self._hash.hexdigest()

@@ -35,20 +35,20 @@ class Violation(Exception):
 
 
 class Watcher:
-    """The base class of a simulation's observers. Override the callbacks for events of interest."""
+    """The base class of a simulation's watchers. Override the callbacks for events of interest."""
 
     def started(self, host: Host) -> None:
-        """Called when a simulated host has loaded its engine from disk, before the engine runs."""
+        """Called when a host has loaded its engine from disk, before the engine runs."""
 
     def died(self, host: Host, *, survived: bool) -> None:
         """
-        Called when a simulated host's process dies, while its engine can still be inspected.
+        Called when a host's process dies, while its engine can still be inspected.
 
         *survived* is true if a disk commit was in progress and reached the disk.
         """
 
     def submitted(self, host: Host, request: Submit) -> None:
-        """Called just before a client's write request reaches a simulated host's engine."""
+        """Called just before a client's write request reaches a host's engine."""
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         """Called after a host's engine handles a batch of inputs, before the resulting I/O."""
@@ -58,27 +58,26 @@ class Watcher:
 
     def disk_replaced(self, host: Host, *, lost_data: bool = True) -> None:
         """
-        Called when a simulated host's disk has been replaced, before the host restarts.
+        Called when a host's disk has been replaced, before the host restarts.
 
         With *lost_data*, the new disk is an older copy or only the readable part. Otherwise nothing
-        is lost, but a repair may have moved some of the host's own entries out of its log; the host
-        appends them again once it has compared that log with its peers' copies.
+        is lost, but a repair may have set some of the host's own entries aside.
         """
 
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:
         """Called when a host's disk commit completes, before dependent messages are sent."""
 
     def answered(self, host: Host, reply: Reply) -> None:
-        """Called when a simulated host replies to a client's request, with a result or an error."""
+        """Called when a host replies to a client's request, with a result or an error."""
 
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
-        """Called when a simulated host delivers change events to its subscribers."""
+        """Called when a host delivers change events to its subscribers."""
 
     def sent(self, host: Host, end: End, data: bytes) -> None:
-        """Called when a simulated host sends the message *data* on the peer connection *end*."""
+        """A message was sent on a link."""
 
     def fault_injected(self, what: str) -> None:
-        """Called each time an injected fault of the kind *what* takes effect."""
+        """A fault took effect."""
 
     def quiesced(self) -> None:
         """Called at the end of a simulation, once faults are over and the hosts converge."""
@@ -107,16 +106,12 @@ _HOOKS = tuple(name for name in vars(Watcher) if not name.startswith("_"))
 
 
 def _ignore(*_args: object, **_options: object) -> None:
-    """Do nothing: the callback for a simulation event that no observer handles."""
+    """Do nothing: the callback for a simulation event that no watcher handles."""
 
 
 @define(eq=False)
 class Watch:
-    """
-    Dispatches a simulation's events to its observers, in the order in which they were added.
-
-    `faults` counts how often each kind of injected fault has taken effect.
-    """
+    """Dispatches events to watchers in the order added. `faults` counts the faults."""
 
     faults: Counter[str] = field(factory=Counter)
     watchers: list[Watcher] = field(factory=list)
@@ -134,17 +129,17 @@ class Watch:
     _fault_injected: Callable[..., None] = _ignore
 
     def fault_injected(self, what: str) -> None:
-        """Count an injected fault of the kind *what* that took effect, and notify the observers."""
+        """Report that a fault of this kind took effect."""
         self.faults[what] += 1
         self._fault_injected(what)
 
     def add(self, watcher: Watcher) -> None:
-        """Subscribe an observer to the simulation's events."""
+        """Add a watcher."""
         self.watchers.append(watcher)
         self._bind()
 
     def remove(self, watcher: Watcher) -> None:
-        """Unsubscribe an observer from the simulation's events."""
+        """Remove a watcher."""
         self.watchers.remove(watcher)
         self._bind()
 

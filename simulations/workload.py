@@ -1,8 +1,8 @@
 """
-Workloads: the write rate per host, the mix of writes, and the popularity of tree items.
+Workloads: the write rate per host, the mix of writes, and the popularity of items.
 
-By default, each host makes 0.1 replicated (EVENTUAL) writes of all kinds and one buffered (LOCAL)
-progress write per virtual second.
+By default, each host makes 0.1 replicated (EVENTUAL) writes of all kinds and one buffered progress
+write per virtual second.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: Tree items that the workload tracks and writes to.
+#: Items that the workload tracks and writes to.
 NODES_MAX: Final = 1_000
-#: Tree items created first; few, so that hosts contend for the same fields.
+#: Items created first; few, so that hosts contend for the same fields.
 NODES_FIRST: Final = 6
-#: Tree items among which one write chooses.
+#: Items among which one write chooses.
 _NEAR: Final = 48
 #: The sessions of one host. The default session writes most; each named one needs a grant.
 SESSIONS: Final = ("", "", "", "writer", "tester")
@@ -73,7 +73,7 @@ class Load:
     grant_s: float | None = None
     #: Simultaneous write requests, buffered or not. Those queued behind the first form one batch.
     at_once: int = 1
-    #: Agents per host that claim and work on the tree items, and their mean working time.
+    #: Agents per host that claim and work on the items, and their mean working time.
     agents: int = 0
     work_s: float = 30.0
     #: Agents per host that work off each region's tasks; see `simulations.regional_work`.
@@ -100,7 +100,7 @@ class Load:
 
 @define(eq=False)
 class Workload(Watcher):
-    """Submits random writes at random times to the running simulated hosts, until it is stopped."""
+    """Submits random writes at random times to the running hosts, until it is stopped."""
 
     world: World
     load: Load = field(factory=Load)
@@ -152,7 +152,7 @@ class Workload(Watcher):
             self.schedule(host, LOCAL, self.load.local_per_s)
 
     def stop(self) -> None:
-        """Stop the simulated workload's random writes, agents and malicious members (intruders)."""
+        """Stop the random writes, agents and intruders."""
         self.is_stopped = True
         for intruder in self._intruders:
             intruder.stop()
@@ -177,7 +177,7 @@ class Workload(Watcher):
 
     def submit(self, host: Host, level: str, kind: str = "") -> None:
         """
-        Submit one random write request on a running simulated host, at this consistency *level*.
+        Submit one random write request on a running host, at this consistency *level*.
 
         The *kind* of write, such as `create`, is drawn by the workload's weights unless specified.
         """

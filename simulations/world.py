@@ -54,7 +54,7 @@ Groups = Collection[int]
 
 
 class Livelock(Exception):
-    """Raised when a simulation keeps executing events without its virtual time advancing."""
+    """Actions keep running without time advancing."""
 
 
 @define(eq=False)
@@ -155,12 +155,12 @@ class World:
 
     @property
     def up(self) -> list[Host]:
-        """The simulated hosts whose node process is running or paused, in order of host number."""
+        """The hosts whose process is running or paused, by number."""
         return [host for host in self.hosts if host.is_up]
 
     @property
     def honest(self) -> list[Host]:
-        """The simulated hosts that follow the protocol; only these are checked for invariants."""
+        """The hosts that follow the protocol; only these are checked for invariants."""
         return [host for host in self.hosts if host.is_honest]
 
     def spawn(
@@ -210,11 +210,7 @@ class World:
         return self.hosts
 
     def join(self, name: str, *, by: Host, region: str = "", is_open: bool = True) -> Host:
-        """
-        Add a simulated host that joins the mesh at the invitation of the host *by*; return it.
-
-        This advances simulated time until the invitation has been issued.
-        """
+        """Add a host that joins with a ticket from *by*. This advances simulated time."""
         joined: list[Host] = []
         self.invite(name, by=by, region=region, is_open=is_open, then=joined.append)
         assert self.run_until(lambda: bool(joined), within_s=5.0), (
@@ -232,10 +228,9 @@ class World:
         then: Callable[[Host], object],
     ) -> None:
         """
-        Ask the host *by* for an invitation (ticket), and start a new simulated host with it.
+        Request a ticket from *by*, start a new member with it, and pass that to *then*.
 
-        The new host is passed to *then*. Nothing happens if *by* is Byzantine, refuses, or dies
-        before it replies.
+        Nothing happens if *by* is Byzantine, refuses, or dies before it replies.
         """
         if by.attacker is not None:
             return
@@ -275,7 +270,7 @@ class World:
         seed: bytes | None = None,
         of: Host | None = None,
     ) -> Host:
-        """Add a stopped simulated host, with a key from *seed* or as a copy of the host *of*."""
+        """Add a stopped host, with a key from *seed* or as a copy of the host *of*."""
         signer = of.signer if of else self.decoder.scheme.signer(seed or seed_of(self.seed, name))
         rng = Random(self.random.getrandbits(64))
         number = len(self.hosts)
@@ -292,7 +287,7 @@ class World:
         self, host: Host, *writes: Write, level: str = EVENTUAL, session: str = ""
     ) -> int | None:
         """
-        Submit writes to a simulated host as its client, and return the request's number.
+        Submit writes to a host as its client, and return the request's number.
 
         Returns None, and submits nothing, if the host is down or Byzantine.
         """
@@ -304,7 +299,7 @@ class World:
         return request.request
 
     def deliver(self, host: Host, item: Input) -> None:
-        """Deliver a local input, such as a client's request, to a simulated host's engine."""
+        """Deliver a local input, such as a client's request, to a host's engine."""
         host.put(item)
 
     def partition(self, *groups: Groups, during: tuple[float, float] | None = None) -> None:
@@ -342,12 +337,12 @@ class World:
         self.network.paths_changed()
 
     def restore(self, pairs: Collection[tuple[int, int]]) -> None:
-        """Unblock packets between the (source, target) hosts that an earlier `cut` blocked."""
+        """Restore the paths of one `cut`."""
         self.network.conditions.restore(pairs)
         self.network.paths_changed()
 
     def heal(self) -> None:
-        """Remove all injected faults and attacks, and restart the simulated hosts that died."""
+        """Remove all injected faults and attacks, and restart the hosts that died."""
         self.fault_state.clear()
         self.network.conditions.clear()
         self.network.cancel_truncations()
@@ -367,7 +362,7 @@ class World:
 
 @define(eq=False)
 class _Granted(Watcher):
-    """Waits for a simulated host to issue the grant for an invitation, and passes it to `then`."""
+    """Waits for a host to issue a ticket's grant, and passes it to `then`."""
 
     watch: Watch
     inviter: Host

@@ -1,5 +1,5 @@
 """
-Random writes by kind, on the tree items (Worknodes) that a host can see.
+Random writes by kind, on the items that a host can see.
 
 There are few items and field names, and the oldest items are the most popular (Zipf), so hosts
 contend for the same fields. Values are numbered, so a register never gets the same value twice and
@@ -40,7 +40,7 @@ Writes = tuple[Write, ...]
 
 @define(eq=False)
 class WriteGenerator:
-    """Generates the random writes of a simulated workload, on the tree items that a host knows."""
+    """Draws writes on the items that one host sees."""
 
     random: Random
     _number: count[int] = field(factory=lambda: count(1))
@@ -52,12 +52,12 @@ class WriteGenerator:
         Args:
             kind: The kind of request, such as `create` or `move`; one of `KINDS`.
             root: The id of the tree's root.
-            nodes: The ids of other tree items, most popular first; may be empty.
+            nodes: The ids of other items, most popular first; may be empty.
         """
         return _KINDS[kind](self, root, nodes)
 
     def popular(self, root: WorknodeId, nodes: Sequence[WorknodeId]) -> WorknodeId:
-        """Choose a tree item by Zipf's law: the k-th is chosen about 1/k as often as the first."""
+        """Choose an item by Zipf's law: the k-th is chosen about 1/k as often as the first."""
         if not nodes:
             return root
         return nodes[int((len(nodes) + 1) ** self.random.random()) - 1]

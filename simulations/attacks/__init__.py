@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 @frozen
 class Attack:
     """
-    A kind of Byzantine attack: `begin` runs when it starts, and `act` once per simulated second.
+    One kind of attack: `begin` runs when it starts, and `act` once per simulated second.
 
-    Filters on outgoing messages that `begin` installs are removed when the attack ends.
+    Message filters that `begin` installs are removed when it ends.
     """
 
     act: Callable[[Attacker], None] | None = None

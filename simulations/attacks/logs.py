@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 #: Entries of one branch.
 BRANCH_MAX: Final = 16
-#: Grants per branch of an authority log. An accomplice writes under the first.
+#: Grants per branch of an authority lane. An accomplice writes under the first.
 GRANTS_MAX: Final = 3
 #: How far in the future the timestamps are, in ms: ten years.
 AHEAD_MS: Final = 10 * 365 * 24 * 3_600_000
@@ -42,12 +42,7 @@ PERMS: Final = permissions.MEMBER & ~permissions.DELEGATE
 
 
 def _create(attacker: Attacker, signer: Signer) -> Op:
-    """
-    Build an operation that creates a new task, as the payload of an attacker's log entry.
-
-    It changes no existing item, so the checkers can still expect the values that honest hosts
-    wrote.
-    """
+    """Create a task of the signer's own, which cannot disturb any acknowledged write."""
     parent = root_worknode(attacker.mesh_id)
     key = own_key(signer.public, attacker.random.randbytes(16))
     node = worknode_id(parent, CLASS_OWN, key)
@@ -59,7 +54,7 @@ def _create(attacker: Attacker, signer: Signer) -> Op:
 def _data(
     attacker: Attacker, signer: Signer, leaf: bytes, after: Entry | None, *, ahead_ms: int = 0
 ) -> Entry:
-    """Return a well-formed, signed log entry that creates a task and follows the entry *after*."""
+    """Return a well-formed, signed entry that creates a task and follows the entry *after*."""
     return make_entry(
         signer,
         mesh_id=attacker.mesh_id,
@@ -121,11 +116,7 @@ def _grant(attacker: Attacker, audience: NodeKey, leaf: bytes, after: Entry | No
 
 
 def fork_authority(attacker: Attacker) -> None:
-    """
-    Attack by forking the attacker's log of grants, admitting an accomplice on each branch.
-
-    Each accomplice immediately writes under its grant.
-    """
+    """Admit an accomplice on each branch of a forked authority lane; each writes immediately."""
     if not attacker.ends:
         return
     names = [f"{attacker.host.name} accomplice {side}" for side in range(2)]
@@ -149,7 +140,7 @@ def fork_authority(attacker: Attacker) -> None:
 
 
 def write_ahead(attacker: Attacker) -> None:
-    """Attack by sending an otherwise valid log entry with a timestamp ten years in the future."""
+    """Send an otherwise valid entry with a timestamp ten years in the future."""
     if not attacker.ends:
         return
     log, _ = attacker.branches.setdefault("ahead", ([], []))
@@ -257,11 +248,7 @@ _FORGERIES: Final[tuple[Callable[[Attacker], Push | ForkProof], ...]] = (
 
 
 def forge(attacker: Attacker) -> None:
-    """
-    Attack by sending one peer a forged or corrupt log entry, or false evidence of a log fork.
-
-    The peer should respond by closing the connection.
-    """
+    """Send one peer a forged or corrupt entry or a false fork proof, so that it closes the link."""
     ends = attacker.ends
     if ends:
         attacker.inject(attacker.random.choice(ends), attacker.random.choice(_FORGERIES)(attacker))

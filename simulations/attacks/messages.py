@@ -1,4 +1,4 @@
-"""Attacks with well-formed messages: silence, false announcements, and echoed log hashes."""
+"""Attacks with well-formed messages: silence, false announcements, and echoed roots."""
 
 from __future__ import annotations
 
@@ -46,12 +46,7 @@ def withhold(attacker: Attacker) -> None:
 
 
 def falsify_replies(attacker: Attacker) -> None:
-    """
-    Attack by lying in replies: always appear in sync, and cite log entries that do not exist.
-
-    Each anti-entropy check is answered with the requester's own hashes. Some handshakes attribute
-    to the peer a log entry that it never signed.
-    """
+    """Answer comparisons with the requester's own roots, and claim heads that it never signed."""
 
     def message_filter(link: int, data: bytes) -> bytes | None:
         message = _read(attacker, data)
@@ -86,7 +81,7 @@ def _invented(attacker: Attacker) -> SignedHeader:
 
 
 def announce_missing(attacker: Attacker) -> None:
-    """Attack by announcing log entries that do not exist, by both real and invented authors."""
+    """Announce entries that do not exist, by both real and invented authors."""
     world, random = attacker.world, attacker.random
     for end in attacker.ends:
         authors = sorted({host.signer.public for host in world.hosts})

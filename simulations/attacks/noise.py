@@ -50,7 +50,7 @@ def _old(attacker: Attacker) -> Push:
 
 
 def replay(attacker: Attacker) -> None:
-    """Attack by resending old log entries and previously received messages to every peer."""
+    """Resend old entries and previously received messages to every peer."""
     for end in attacker.ends:
         attacker.inject(end, _old(attacker))
         for _ in range(min(REPLAYED, len(attacker.received))):

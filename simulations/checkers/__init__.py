@@ -1,5 +1,5 @@
 """
-Checkers: observers that verify the invariants of honest simulated hosts under any faults.
+Checkers: watchers that verify the invariants of honest hosts under any faults.
 
 Each checker raises `Violation` when its invariant fails. Some check every step, some a sample, and
 some only *at rest*, after the faults are healed and the hosts have converged. The names of those in

@@ -2,8 +2,8 @@
 The record of acknowledged writes, against which the write checkers compare the mesh.
 
 A write with a successful reply is *acknowledged*. One with an error did not happen, and one without
-a reply may have. A buffered (LOCAL) write has no log entry yet when it is acknowledged, so writes
-are tracked by their effects: counter sums, appended values and register timestamps.
+a reply may have. A buffered write has no entry yet when it is acknowledged, so writes are tracked
+by their effects: counter sums, appended values and register timestamps.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from simulations.host import Host
     from simulations.world import World
 
-#: A field: (tree item, namespace, name). The kind of write determines its type.
+#: A field: (item, namespace, name). The kind of write determines its type.
 Cell: TypeAlias = tuple[WorknodeId, int, str]
 #: A value appended to a list field, or an element of a set: its field and encoded value.
 Item: TypeAlias = tuple[Cell, bytes]
@@ -47,7 +47,7 @@ Item: TypeAlias = tuple[Cell, bytes]
 
 @define
 class HostWrites:
-    """The writes that one simulated host has acknowledged to its clients, and so must not lose."""
+    """The writes that one host has acknowledged."""
 
     #: Entry ids, in the order of acknowledgement.
     entries: dict[bytes, None] = field(factory=dict)
@@ -61,7 +61,7 @@ class HostWrites:
     lost_appended: Counter[Item] = field(factory=Counter)
 
     def add(self, write: Write | ops.Payload, node: WorknodeId) -> None:
-        """Record a write to the tree item *node*, if it is a counter increment or list append."""
+        """Record an increment or a log append."""
         match write:
             case Increment(ns=ns, name=name, amount=amount) | ops.Increment(ns, name, amount):
                 self.sums[node, ns, name] += amount
@@ -72,11 +72,7 @@ class HostWrites:
                 pass
 
     def keep_only(self, kept: HostWrites) -> None:
-        """
-        After a disk loses data, mark writes confirmed to clients as possibly lost unless in *kept*.
-
-        *kept* has the writes that survive on any disk, including those never confirmed.
-        """
+        """Mark writes missing from *kept*, which has unacknowledged ones too, as maybe lost."""
         for cell in {*self.sums, *kept.sums}:
             low, high = self.lost_sums.get(cell, (0, 0))
             decrements = self.decrements[cell] - kept.decrements[cell]
@@ -90,11 +86,7 @@ class HostWrites:
 
 @define(eq=False)
 class Acknowledgements(Watcher):
-    """
-    Tracks the writes that simulated hosts confirmed to clients, and those still without a reply.
-
-    The invariant checkers of a simulation share one instance; see `of`.
-    """
+    """The acknowledged writes of all hosts, and the pending ones. One per world; see `of`."""
 
     world: World
     by_host: dict[int, HostWrites] = field(factory=dict)
@@ -113,11 +105,7 @@ class Acknowledgements(Watcher):
 
     @classmethod
     def of(cls, world: World) -> Acknowledgements:
-        """
-        Return the simulation's shared tracker of acknowledged writes, creating it on first use.
-
-        It is registered before the checker that first asks for it, so it sees each event earlier.
-        """
+        """Return the world's record. The first caller creates it and is notified after it."""
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -173,7 +161,7 @@ class Acknowledgements(Watcher):
                 pass
 
     def unknown(self) -> list[tuple[int, Write]]:
-        """Return (host number, write) for each write that got no reply and may have happened."""
+        """Return (host, write) for every write that was never answered."""
         return [
             (host, write)
             for (host, _), request in self.unanswered.items()

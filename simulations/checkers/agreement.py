@@ -2,9 +2,8 @@
 Convergence (P1): hosts with the same entries have the same state hash.
 
 At rest, after the faults are healed, all hosts must be equal. Entries are then read from the disks,
-because the frontier roots (hashes of how much of each log a host has) are under test too. During
-the run a sample of steps is checked: any host that had the same frontier and the same parked
-(future-dated) entries must have had the same state hash.
+because the frontier roots are under test too. During the run a sample of steps is checked: any host
+that had the same frontier and the same parked entries must have had the same state hash.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
 
 @define(eq=False)
 class Agreement(Checker):
-    """Checks that simulated hosts with the same log entries have the same state hash."""
+    """Checks that hosts with the same entries have the same state hash."""
 
     NAME: ClassVar[str] = "agreement"
 
@@ -80,7 +79,7 @@ class Agreement(Checker):
         # entries while it was one, but none needs them.
         attackers = [host.attacker for host in self.world.hosts if host.attacker is not None]
         excluded |= {key for attacker in attackers for key in attacker.accomplices}
-        # Not every branch of a forked log is required; the state hash covers the valid part.
+        # Not every branch of a forked lane is required; the state hash covers the valid part.
         excluded |= {author for author, _ in hosts[0].running.replica.forked()}
         first = hosts[0]
         logs = _honest_logs(first, excluded)
@@ -110,7 +109,7 @@ def _parked(host: Host) -> frozenset[bytes]:
 
 
 def _honest_logs(host: Host, excluded: set[NodeKey]) -> set[bytes]:
-    """Return the ids of the log entries on a host's disk, except those by *excluded* authors."""
+    """Return the ids of the entries on a host's disk, except those by *excluded* authors."""
     return {
         stored.entry.id
         for stored in host.disk.store.entries()

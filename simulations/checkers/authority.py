@@ -2,8 +2,8 @@
 Authorization (P3): no honest host applies an operation that no grant covers.
 
 The replicas' own validator is not consulted. Intruders know by construction which of their
-operations are authorized, and the ids (dots) of the others must never appear on an honest host. The
-write checkers verify that these change no counter and remove nothing. Authorized operations must be
+operations are authorized, and the dots of the others must never appear on an honest host. The write
+checkers verify that these change no counter and remove nothing. Authorized operations must be
 present after the faults are healed.
 """
 
@@ -28,15 +28,15 @@ if TYPE_CHECKING:
 @define(eq=False)
 class Authority(Checker):
     """
-    Checks that honest hosts apply exactly those writes of a malicious member that are permitted.
+    Checks that honest hosts apply exactly the permitted operations of intruders.
 
-    Forbidden writes are checked when they are stored, and all writes at the end of the run.
+    Forbidden ones are checked when they are stored, and all at rest.
     """
 
     NAME: ClassVar[str] = "authority"
 
     def intruders(self) -> Iterator[Intruder]:
-        """Yield the simulated members that deliberately write beyond what their grants permit."""
+        """Yield the world's intruders."""
         return (watcher for watcher in self.world.watch.watchers if isinstance(watcher, Intruder))
 
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
@@ -81,11 +81,7 @@ class Authority(Checker):
 
 
 def _is_applied(host: Host, operation: IntruderOp) -> bool | None:
-    """
-    Whether a malicious member's operation took effect on *host*.
-
-    Returns None if the host does not store it, or if this kind of operation leaves no trace.
-    """
+    """Whether the operation took effect; None if it is not stored or leaves no trace."""
     replica, op = host.running.replica, operation.op
     n, record = replica.table.number.get(operation.entry), replica.store.worknodes.get(op.node)
     if n is None:

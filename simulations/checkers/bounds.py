@@ -88,11 +88,7 @@ _ENGINE: Final[tuple[tuple[str, int, _Read], ...]] = (
 
 @define(eq=False)
 class Bounds(Checker):
-    """
-    Checks that simulated hosts keep their queues and caches within their size limits.
-
-    It checks a sample of steps, and every host at the end of the run.
-    """
+    """Checks queue and cache limits on a sample of steps, and on every host at the end."""
 
     NAME: ClassVar[str] = "bounds"
 

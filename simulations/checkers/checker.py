@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 @define(eq=False)
 class Checker(Watcher):
     """
-    The base class of observers that verify one invariant on the honest hosts of a simulation.
+    The base class of watchers that verify one invariant on the honest hosts of a simulation.
 
     `checks` counts the checks that could have failed, so a run can report after which injected
     faults the invariant was really tested. A checker that checked nothing has proved nothing.
@@ -28,7 +28,7 @@ class Checker(Watcher):
     checks: int = 0
 
     def fail(self, host: Host, message: str) -> NoReturn:
-        """Raise a `Violation` of this checker's invariant on *host*, with the simulated time."""
+        """Raise a `Violation` of this checker's invariant on *host*."""
         raise Violation(self.NAME, host.name, f"{message} (at {self.world.now_s:.3f} s)")
 
     def require(self, host: Host, message: str, *, that: bool) -> None:

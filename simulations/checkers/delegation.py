@@ -34,10 +34,10 @@ WAIT_S_MAX: Final = 60.0
 @define(eq=False)
 class DelegatedGrants(Checker):
     """
-    Checks the grants that let idle nodes run tasks assigned to another geographic region.
+    Checks helpers' grants; *swarm* is the only one that accepts helpers.
 
-    They must be issued promptly, last at most a day, and carry only the permissions needed to work.
-    They may cover only *swarm*, the one group of tasks that is open to nodes from other regions.
+    They must be issued promptly, last at most a day, cover only *swarm*, and carry only the
+    permissions needed to work.
     """
 
     NAME: ClassVar[str] = "helper grants"
@@ -79,11 +79,7 @@ class DelegatedGrants(Checker):
             )
 
     def idle(self, host: Host, backlog: Backlog) -> None:
-        """
-        Check that an idle *host* has not waited too long for permission to run remote tasks.
-
-        Those are the tasks assigned to another geographic region, which it needs a grant to claim.
-        """
+        """Check how long *host*, whose agent found no task, has been waiting for a grant."""
         founder, component, now_s = self.world.hosts[0], components_of(self.world), self.world.now_s
         is_due = (
             host.region != founder.region

@@ -1,7 +1,7 @@
 """
 Durability order: no effect after a `Persist` is visible before its records are on disk.
 
-A host sends its own log entry only after committing it, together with a record that it was sent.
+A host sends its own entry only after committing it, together with a record that it was sent.
 Subscribers receive no event, and requests no reply, for a write that is not on disk.
 """
 
@@ -35,10 +35,10 @@ _CARRIERS: Final = frozenset({TAGS[Push], TAGS[Entries]})
 @define
 class _Durable:
     """
-    What a simulated host has committed to disk, and may therefore reveal to peers and clients.
+    What a host has committed to disk, and may therefore reveal to peers and clients.
 
-    For each of the two logs that the host writes, `heads` is the last sequence number stored, and
-    `sent` the last one recorded as sent to peers. `cursor` is the number of the last stored event.
+    For each of its lanes, `heads` is the last seq stored, and `sent` the last one recorded as sent.
+    `cursor` is that of the last stored event.
     """
 
     heads: list[int] = field(factory=lambda: [0, 0])
@@ -48,7 +48,7 @@ class _Durable:
 
 @define(eq=False)
 class Durability(Checker):
-    """Checks that no log entry, event or reply leaves a host before its data is on disk."""
+    """Checks that no entry, event or reply leaves a host before its data is on disk."""
 
     NAME: ClassVar[str] = "durability"
 

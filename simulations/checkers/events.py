@@ -21,13 +21,13 @@ if TYPE_CHECKING:
     from mesh.worknode.store import Store
     from simulations.host import Host
 
-#: One in this many tree items is followed, since each read costs as much as hashing it.
+#: One in this many items is followed, since each read costs as much as hashing it.
 _ONE_IN: Final = 4
 
 
 @define
 class _Subscriber:
-    """A simulated subscriber to change events: the hash of each tree item as it last read it."""
+    """A simulated subscriber to change events: the hash of each item as it last read it."""
 
     hashes: dict[WorknodeId, int]
     created: set[int] = field(factory=set)
@@ -84,7 +84,7 @@ def _is_followed(node: WorknodeId) -> bool:
 
 
 def _hash_node(store: Store, node: WorknodeId) -> int:
-    """Hash a tree item's fields and parent; the hash is comparable only on the same host."""
+    """Hash an item's fields and parent; the hash is comparable only on the same host."""
     record = store.worknodes.get(node)
     if record is None:
         return _NOTHING

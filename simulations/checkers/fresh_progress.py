@@ -35,11 +35,7 @@ class FreshProgress(Checker):
         self._calm_from_s = self.world.now_s + _RECOVERY_S
 
     def expect(self, host: Host, task: WorknodeId, percent: int) -> None:
-        """
-        Require that all hosts connected to *host* show the task progress that it last reported.
-
-        *percent* is that progress, and was reported `REPORT_S` seconds ago.
-        """
+        """Require that connected hosts show the *percent* that *host* reported `REPORT_S` ago."""
         conditions = self.world.network.conditions
         if conditions.path_changes != self._path_changes:
             self._path_changes = conditions.path_changes

@@ -1,8 +1,8 @@
 """
 Invariants of stored logs: causal order, no honest forks, and plausible timestamps.
 
-An entry is stored only after its predecessor in its author's log (lane). This is checked at each
-commit, and for the whole disk whenever a host starts.
+An entry is stored only after its predecessor in its lane. This is checked at each commit, and for
+the whole disk whenever a host starts.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ LaneKey = tuple[NodeKey, int]
 
 @define
 class _Disk:
-    """An index of the log entries on one simulated host's disk. Hosts share keys to save memory."""
+    """An index of the entries on one host's disk. Hosts share keys to save memory."""
 
     headers: dict[bytes, Header] = field(factory=dict)
     #: The id of the last entry in each log.
@@ -46,10 +46,10 @@ class _Disk:
 @define(eq=False)
 class CausalOrder(Checker):
     """
-    Checks that hosts store each log entry only after its predecessor, with a later timestamp.
+    Checks that hosts store each entry only after its predecessor, with a later timestamp.
 
-    No event may be emitted for an entry that is not stored. Timestamps ascend only within one log:
-    its first entry follows the entry that created the mesh, whose author's clock may be ahead.
+    No event may be emitted for an entry that is not stored. Timestamps ascend only within one lane:
+    its first entry follows the genesis, and the founder's clock may be ahead.
     """
 
     NAME: ClassVar[str] = "causal order"
@@ -158,9 +158,8 @@ class Timestamps(Checker):
     """
     Checks that a host's HLC timestamps ascend, even across restarts, and are not far ahead.
 
-    Log entries and buffered writes ascend separately, because a buffered write can get its
-    timestamp while an earlier batch is still open. After a start, both exceed all earlier
-    timestamps.
+    Entries and buffered writes ascend separately, because a buffered write can get its timestamp
+    while an earlier batch is still open. After a start, both exceed all earlier timestamps.
 
     A timestamp exceeds the host's wall clock only through observed timestamps, which are at most
     `SKEW_MS_MAX` ahead, or through a counter carry. It also exceeds everything that the host has
@@ -170,7 +169,7 @@ class Timestamps(Checker):
     NAME: ClassVar[str] = "stamps"
 
     _wall_ms: int = 0
-    #: The last timestamps of log entries and of buffered writes, by host.
+    #: The last timestamps of entries and of buffered writes, by host.
     _entries: dict[int, int] = field(factory=dict)
     _rows: dict[int, int] = field(factory=dict)
     #: The later of the two when the host last started.
@@ -228,8 +227,8 @@ class Timestamps(Checker):
         """
         Check that a host's new HLC timestamp exceeds those it has applied, and its own in *last*.
 
-        *last* is for either log entries or buffered writes. The timestamp also must not be far
-        ahead of every honest clock.
+        *last* is for either entries or buffered writes. The timestamp also must not be far ahead of
+        every honest clock.
         """
         applied = self._applied.get(host.number, -1)
         self.require(
@@ -258,7 +257,7 @@ class Timestamps(Checker):
 
 
 def _is_applied(table: EntryTable, n: int) -> bool:
-    """Whether log entry number *n* is a batch of writes that is valid and not future-dated."""
+    """Whether entry *n* is a valid data entry that is not future-dated."""
     return table.lanes[n] == LANE_DATA and table.should_apply(n)
 
 

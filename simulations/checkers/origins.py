@@ -1,4 +1,4 @@
-"""The original parents of tree items, read from all log entries on a disk, valid or not."""
+"""The original parents of items, read from all entries on a disk, valid or not."""
 
 from __future__ import annotations
 
@@ -13,11 +13,7 @@ if TYPE_CHECKING:
 
 
 def parents(host: Host) -> dict[WorknodeId, WorknodeId]:
-    """
-    Map each tree item on a host's disk to the parent under which it was created.
-
-    Cost: O(operations on the disk).
-    """
+    """Map each item to its original parent. Cost: O(operations on the disk)."""
     found: dict[WorknodeId, WorknodeId] = {}
     for stored in host.disk.store.entries():
         if stored.entry.header.kind == KIND_DATA:

@@ -37,33 +37,29 @@ if TYPE_CHECKING:
     from simulations.host import Host
 
 _Lane = tuple[NodeKey, int]
-#: A log, as (author, lane), and the highest sequence number mentioned.
+#: A lane, and the highest seq mentioned.
 _Mention = tuple[_Lane, int]
-#: By connection and log: the highest sequence number that the peer has.
+#: By link and lane: the highest seq that the peer has.
 _PeerHeads = dict[int, dict[_Lane, int]]
 _ENTRY_TAGS: Final = frozenset(TAGS[kind] for kind in (Push, Entries, Have, Rows, Graft))
 
 
 @define
 class _Link:
-    """For one connection: the log entries that the peer has, and those still to be sent to it."""
+    """For one link: the entries that the peer has, and those still to be sent to it."""
 
     peer: NodeKey
     is_blocked: bool = False
-    #: The peer's highest sequence number in each log, while that is ahead of the host.
+    #: The peer's highest seq in each lane, while that is ahead of the host.
     peer_heads: dict[_Lane, int] = field(factory=dict)
-    #: By log: the highest sequence number owed, and its deadline in the host's monotonic ms.
+    #: By lane: the highest seq owed, and its deadline in the host's monotonic ms.
     owed: dict[_Lane, tuple[int, int]] = field(factory=dict)
     #: The authors by their number in announcements, for received and sent messages.
     received_authors: list[NodeKey] = field(factory=list)
     sent_authors: list[NodeKey] = field(factory=list)
 
     def settle(self, mentioned: Iterable[_Mention]) -> int:
-        """
-        Record that the peer knows of these log entries, so the host need no longer send them.
-
-        Returns the number of logs for which this ends a pending obligation to notify the peer.
-        """
+        """Record that the peer knows of these entries; return how many lanes that settles."""
         settled = 0
         for lane, seq in mentioned if self.owed else ():
             debt = self.owed.get(lane)
@@ -73,18 +69,14 @@ class _Link:
         return settled
 
     def owe(self, lane: _Lane, seq: int, due_ms: int) -> None:
-        """
-        Record that the peer must be sent or notified of a log's entry *seq* by the time *due_ms*.
-
-        An earlier deadline for the same log is kept.
-        """
+        """Record that an entry must be sent or announced by *due_ms*, or any earlier deadline."""
         if seq > self.peer_heads.get(lane, 0):
             self.owed[lane] = (seq, self.owed.get(lane, (0, due_ms))[1])
 
 
 @define
 class _Host:
-    """One simulated host's peer connections, as tracked by the checker of log entry broadcasts."""
+    """The links of one host."""
 
     #: Links whose hello had arrived when the step began, and links still waiting for it.
     ready: dict[int, _Link] = field(factory=dict)
@@ -100,7 +92,7 @@ class _Host:
 
 @define(eq=False)
 class Pushed(Checker):
-    """Checks that each honest host sends or announces every new log entry to its peers on time."""
+    """Checks that each honest host sends or announces every new entry to its peers on time."""
 
     NAME: ClassVar[str] = "push"
 
@@ -144,7 +136,7 @@ class Pushed(Checker):
         """
         Track the messages and disk writes that one step of a host's engine produced.
 
-        Returns the number of peers to which each log was announced, and the newly stored entries.
+        Returns the number of peers to which each lane was announced, and the newly stored entries.
         """
         announced: dict[_Lane, int] = {}
         stored: list[_Mention] = []
@@ -183,7 +175,7 @@ class Pushed(Checker):
     def _on_sent(
         self, links: _Host, effect: Send, announced: dict[_Lane, int], peer_heads: _PeerHeads
     ) -> None:
-        """Record which log entries an outgoing message mentions, and count its announcements."""
+        """Record which entries an outgoing message mentions, and count its announcements."""
         link = links.link(effect.link)
         message = self._read(effect.data) if link is not None else None
         if link is not None and message is not None:
@@ -221,7 +213,7 @@ class Pushed(Checker):
                 yield (header.author, header.lane), header.seq
 
     def _mentions(self, message: Message | Unknown, numbers: list[NodeKey]) -> Iterator[_Mention]:
-        """Yield (log, sequence number) for the entries that a message carries or announces."""
+        """Yield (lane, seq) for the entries that a message carries or announces."""
         if isinstance(message, Push | Entries):
             for data in message.entries:
                 try:
@@ -242,7 +234,7 @@ class Pushed(Checker):
                 yield (row.author, row.lane), row.seq
 
     def _read(self, data: bytes) -> Message | Unknown | None:
-        """Decode a peer message that carries, announces or requests log entries; otherwise None."""
+        """Decode a peer message that carries, announces or requests entries; otherwise None."""
         if tag_of(data) not in _ENTRY_TAGS:
             return None
         try:
@@ -274,7 +266,7 @@ def _add_debts(
     widely_announced: set[_Lane],
     due_ms: int,
 ) -> None:
-    """Record that newly *stored* log entries must be sent to each peer not yet aware of them."""
+    """Record that newly *stored* entries must be sent to each peer not yet aware of them."""
     for number, link in links.ready.items():
         link_heads = peer_heads.get(number, {})
         for lane, seq in stored:

@@ -48,7 +48,7 @@ _Target: TypeAlias = tuple[object, ...]
 @define(eq=False)
 class ReadYourWrites(Checker):
     """
-    Checks that a simulated host's own writes are visible on it as soon as it acknowledges them.
+    Checks that a host's own writes are visible on it as soon as it acknowledges them.
 
     Only batches that consist of local writes are checked, so no peer can have interfered.
     """
@@ -96,7 +96,7 @@ def _target(write: Write) -> _Target:
 
 
 def _is_listed(host: Host, node: WorknodeId) -> bool:
-    """Whether a tree item exists on *host* and is listed among its parent's children."""
+    """Whether an item exists and is listed under its parent."""
     store = host.running.replica.store
     parent = store.parent(node)
     return store.exists(node) and parent is not None and node in store.siblings(parent)

@@ -43,7 +43,7 @@ def components_of(world: World) -> dict[int, int]:
 @define(eq=False)
 class StartedOnce(Checker):
     """
-    Checks that simulated agents start work on each task only once, apart from faults.
+    Checks that agents start work on each task only once, apart from faults.
 
     Each injected fault, and each side of a partition beyond two, allows one more start per task.
     """

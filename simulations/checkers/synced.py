@@ -1,10 +1,9 @@
 """
-Honest sync status (P6): a link is in sync only for log hashes that the peer really sent.
+Honest sync status (P6): a link is in sync only for roots that the peer really sent.
 
-Whenever a host reports a link as in sync, its frontier roots (the hashes of its logs' heads) equal
-roots that the peer sent on that link in `Roots` or `RootsReply`. An honest peer sends only its
-current roots. So a link is never reported as in sync after either side has changed, unless the host
-cannot know that yet.
+Whenever a host reports a link as in sync, its frontier roots equal roots that the peer sent on that
+link in `Roots` or `RootsReply`. An honest peer sends only its current roots. So a link is never
+reported as in sync after either side has changed, unless the host cannot know that yet.
 """
 
 # ruff: noqa: SLF001 - a checker inspects private state
@@ -41,11 +40,7 @@ _ROOTS_TAGS: Final = frozenset({TAGS[Roots], TAGS[RootsReply]})
 
 @define(eq=False)
 class InSync(Checker):
-    """
-    Checks that a host reports a peer as in sync only if the peer sent matching log hashes.
-
-    The check runs whenever such hashes (roots) arrive, since only they can set that status.
-    """
+    """Checks a link's sync status whenever roots arrive, which alone can set it."""
 
     NAME: ClassVar[str] = "in sync"
 
@@ -80,7 +75,7 @@ class InSync(Checker):
                 self._check_link(host, item.link)
 
     def _read(self, data: bytes) -> Roots | RootsReply | None:
-        """Decode an anti-entropy message with a node's log hashes; None for any other message."""
+        """Decode an anti-entropy message with roots; None for any other message."""
         if tag_of(data) not in _ROOTS_TAGS:
             return None
         try:
@@ -105,11 +100,7 @@ class InSync(Checker):
 
 
 def _stores_after_sending_roots(effects: Sequence[Effect]) -> bool:
-    """
-    Whether an engine step changes the stored logs after it has sent their hashes to a peer.
-
-    Storing a log entry, or evidence of a forked log, changes those hashes.
-    """
+    """Whether an entry or fork proof is stored after the step has sent roots, which it changes."""
     has_sent = False
     for effect in effects:
         if type(effect) is Send:

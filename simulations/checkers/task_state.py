@@ -34,11 +34,7 @@ _LAST_HLC: Final = 2**62
 
 @frozen
 class TaskView:
-    """
-    A snapshot of one task on one simulated host: its operations (steps) and resulting state.
-
-    Operations are keyed by ids that are the same on every host, so snapshots can be compared.
-    """
+    """One host's view of a task's steps and state, keyed by global ids so that views compare."""
 
     steps: Mapping[bytes, Step]
     cites: Mapping[bytes, frozenset[bytes]]
@@ -53,7 +49,7 @@ class TaskView:
         return [name for name, step in self.steps.items() if step.code == code]
 
     def successes(self) -> set[bytes]:
-        """Return the ids of the operations that reported this task as successfully finished."""
+        """Return the ids of the successful results."""
         return {name for name in self.with_code(OP_RESULT) if rules.is_ok(self.steps[name])}
 
     def open_claims(self) -> list[bytes]:
@@ -111,7 +107,7 @@ class TaskViews(Watcher):
 
     @classmethod
     def of(cls, world: World) -> TaskViews:
-        """Return the simulation's shared observer of task changes, creating it on first use."""
+        """Return the world's single instance."""
         for watcher in world.watch.watchers:
             if isinstance(watcher, cls):
                 return watcher
@@ -142,7 +138,7 @@ class TaskViews(Watcher):
 
 @define(eq=False)
 class _TaskChecker(Checker):
-    """The base class of checkers that verify an invariant whenever a task changes on a host."""
+    """An invariant of a host's view of a task."""
 
     def __attrs_post_init__(self) -> None:
         TaskViews.of(self.world).listeners.append(self.check)

@@ -79,7 +79,7 @@ class Tree(Checker):
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
         """
-        Check for a cycle by walking up a tree item's ancestors.
+        Check for a cycle by walking up an item's ancestors.
 
         The walk ends at the root, the trash, an item in *done*, or an item that is not yet known.
         """
@@ -96,6 +96,6 @@ class Tree(Checker):
 
 
 def _sort_key(store: Store, node: WorknodeId) -> tuple[bytes, int]:
-    """Return a tree item's sort key among its siblings: position, then creation time."""
+    """Return an item's sort key among its siblings: position, then creation time."""
     creation = store.creation(node)
     return store.position(node), creation[1].hlc if creation is not None else 0

@@ -1,9 +1,9 @@
 """
 Durability (P2): no acknowledged write is lost or duplicated.
 
-`Acknowledged`: once acknowledged, a write is on its author's disk, either in a log entry or as a
-buffered (LOCAL) write until the commit that moves it into an entry. The disk is checked at each
-reply, at each such commit, and at each start.
+`Acknowledged`: once acknowledged, a write is on its author's disk, either in an entry or as a
+buffered write until the commit that moves it into an entry. The disk is checked at each reply, at
+each such commit, and at each start.
 
 `ExactlyOnce`: at rest every host shows each acknowledged write exactly once, and nothing else:
 acknowledged ≤ shown ≤ acknowledged + unknown.
@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from mesh.core.effects import Reply
     from simulations.host import Host
 
-#: The fields that a buffered write (row) shares with the log operation that it becomes.
+#: The fields that a buffered write shares with the operation that it becomes.
 _RowKey: TypeAlias = tuple[int, WorknodeId, int, str, int, bytes]
 
 
 @define(eq=False)
 class Acknowledged(Checker):
-    """Checks that every write that a simulated host confirmed to a client is on its disk."""
+    """Checks that every write that a host acknowledged is on its disk."""
 
     NAME: ClassVar[str] = "acknowledged"
 
@@ -86,7 +86,7 @@ class Acknowledged(Checker):
             self._sealed(host, sealed, entries)
 
     def _sealed(self, host: Host, rows: Iterable[bytes], entries: Iterable[Entry]) -> None:
-        """Check that each write leaving the write buffer is in a log entry of the same commit."""
+        """Check that each buffered write that is removed is in an entry of the same commit."""
         self.checks += 1
         deleted = Counter(_of_row(decode_row(data)) for data in rows)
         signed = Counter(
@@ -248,12 +248,7 @@ class ExactlyOnce(Checker):
                 self.fail(host, f"{what}; expected {sums[cell] + low} to {sums[cell] + high}")
 
     def _may_be_lost(self, number: int) -> bool:
-        """
-        Whether host *number* may have lost writes that it had confirmed to its clients.
-
-        That is so if it was restored from a backup or cloned, and may have signed conflicting log
-        entries.
-        """
+        """Whether this host, restored or cloned, may have lost acknowledged writes to a fork."""
         return number in self._acks.restored and not self.world.hosts[number].is_honest
 
     def _is_recovering(self, number: int) -> bool:
@@ -263,7 +258,7 @@ class ExactlyOnce(Checker):
 
     def _is_lost(self, host: Host, node: WorknodeId) -> bool:
         """
-        Whether a tree item is legitimately missing, because the log that created it lost data.
+        Whether an item is legitimately missing, because the log that created it lost data.
 
         Other hosts' writes to it remain in their logs but are not visible, and items created under
         it wait for its creation (docs/internals/formats/log.md, rule 2).

@@ -24,7 +24,7 @@ ATTACK_S: Final = (10, 120)
 
 @frozen
 class AttackFault:
-    """A fault that makes a simulated host run one kind of Byzantine attack for a while."""
+    """A fault that makes a host run one kind of Byzantine attack for a while."""
 
     kind: str
 

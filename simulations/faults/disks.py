@@ -57,7 +57,7 @@ class Full:
 
 @frozen
 class Slow:
-    """A fault that makes each disk commit of a simulated host take `amount` µs longer."""
+    """Each commit takes `amount` µs longer."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = round(log_uniform(random, *SLOW_US))
@@ -94,18 +94,17 @@ class CrashInCommit:
             host.crash_point = CrashPoint(strike.kind, self.records, self.keeps)
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing when this crash fault ends, because the simulated host restarts by itself."""
+        """Do nothing: the host's supervisor restarts it."""
 
 
 @frozen
 class Damage:
     """
-    A fault in which a power loss makes some of a host's log entries unreadable.
+    A power loss destroys some entries; `amount` seeds which.
 
-    `amount` seeds the choice of entries, and the host does not start until it is repaired. The
-    mesh's first entry is spared, because a node without it cannot be repaired and must rejoin with
-    a new key. So is a node that was restored from a backup and has not met a peer yet: its writes
-    keep their log positions, so it too would need a new key.
+    The host does not start until it is repaired. The genesis is spared, because a home without it
+    cannot be repaired and must rejoin with a new key. So is a restored home that has not met a peer
+    yet: its writes keep their log positions, so it too would need a new key.
     """
 
     def draw(self, random: Random, hosts: int) -> Strike:
@@ -126,7 +125,7 @@ class Damage:
             world.doctor.start()
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing when this disk damage fault ends: `Doctor` rebuilds the damaged disk later."""
+        """Do nothing: the repair restarts the host."""
 
 
 @frozen
@@ -156,7 +155,7 @@ class Snapshot:
             world.after(RESTART_US, host.restart, host.incarnation)
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing when this crash fault ends, because the simulated host restarts by itself."""
+        """Do nothing: the host's supervisor restarts it."""
 
 
 def _snapshots(effects: Sequence[Effect]) -> list[PutSnapshot]:
@@ -204,13 +203,13 @@ def _may_lose_data(world: World, host: Host) -> bool:
     """
     Whether a fault may destroy data on *host*: no other host is refetching its own lost log.
 
-    Such a host might need log entries of which this one has the only copy.
+    Such a host might need entries of which this one has the only copy.
     """
     return all(has_recovered_log(other) for other in world.honest if other is not host)
 
 
 def _is_replicated(world: World, host: Host) -> bool:
-    """Whether all other hosts are honest, undamaged, and store every log entry by *host*."""
+    """Whether all other hosts are honest, undamaged, and store every entry by *host*."""
     author = host.signer.public
     own = {s.entry.id for s in host.disk.store.entries() if s.entry.header.author == author}
     return all(

@@ -19,19 +19,14 @@ MESSAGES_MAX: Final = 12
 
 
 def _links(world: World, strike: Strike) -> list[End]:
-    """
-    Return the connection endpoints that a scheduled fault (*strike*) affects.
-
-    That is its first host's connection to its second host, or else all of the first host's
-    connections.
-    """
+    """Return the first host's end of its link to the second, or else of all its links."""
     ends = world.network.links(world.hosts[strike.hosts[0]])
     return [end for end in ends if end.peer.host in strike.hosts[1:]] or ends
 
 
 @frozen
 class _OnLinks:
-    """The base class of instantaneous faults that break connections between simulated hosts."""
+    """The base class of instantaneous faults that break connections between hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, 0, "", draw_hosts(random, hosts, 2))
@@ -42,16 +37,16 @@ class _OnLinks:
                 self.apply(world, strike, end)
 
     def apply(self, world: World, strike: Strike, end: End) -> None:
-        """Apply this fault to the one connection of which *end* is an endpoint."""
+        """Apply the fault to one link."""
         raise NotImplementedError
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: breaking a connection is instantaneous, so there is no fault to undo."""
+        """Do nothing: the fault has no lasting state."""
 
 
 @frozen
 class Reset(_OnLinks):
-    """A fault that resets a connection between two simulated hosts, as a middlebox might."""
+    """A middlebox resets the connection."""
 
     def apply(self, world: World, strike: Strike, end: End) -> None:
         world.watch.fault_injected(strike.kind)

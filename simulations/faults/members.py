@@ -52,7 +52,7 @@ class Join:
             )
 
     def end(self, world: World, strike: Strike) -> None:
-        """Do nothing: a node that joined during the simulation stays in the mesh."""
+        """Do nothing: the member stays."""
 
 
 @frozen

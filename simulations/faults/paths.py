@@ -43,18 +43,14 @@ class _Partition:
         world.restore(world.fault_state.pop(strike, ()))
 
     def pairs(self, world: World, strike: Strike) -> Pairs:
-        """
-        Return the (source, target) hosts between which this partition blocks packets.
-
-        By default, it separates the hosts that the scheduled fault names from all others.
-        """
+        """Return the paths to cut; by default, between `strike.hosts` and all others."""
         rest = [number for number in range(len(world.hosts)) if number not in strike.hosts]
         return between(strike.hosts, rest)
 
 
 @frozen
 class Halves(_Partition):
-    """A network partition that splits the hosts into two sides of about the same size."""
+    """Two sides of about the same size."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts // 2))
@@ -62,7 +58,7 @@ class Halves(_Partition):
 
 @frozen
 class Minority(_Partition):
-    """A network partition that cuts off a minority of the hosts, which still reach each other."""
+    """A minority is cut off from the rest, but stays connected internally."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(1, max(1, (hosts - 1) // 2))
@@ -71,7 +67,7 @@ class Minority(_Partition):
 
 @frozen
 class Isolated(_Partition):
-    """A network partition that cuts off one host from all others."""
+    """One host is cut off from all others."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 1))
@@ -79,7 +75,7 @@ class Isolated(_Partition):
 
 @frozen
 class Ring(_Partition):
-    """A network partition in which the hosts form a ring, each reaching only its neighbours."""
+    """The hosts form a ring, each reaching only its neighbours."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
@@ -98,7 +94,7 @@ class Ring(_Partition):
 
 @frozen
 class Bridge(_Partition):
-    """A network partition into two halves that are connected only through one bridging host."""
+    """Two halves are connected only through the first of `strike.hosts`."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, hosts))
@@ -132,7 +128,7 @@ class OneWayHalves(OneWay):
 
 @frozen
 class PairCut(_Partition):
-    """A partial partition that cuts only the link between two hosts or two data centres."""
+    """A partial partition that cuts only the link between two hosts or two regions."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random), "", draw_hosts(random, hosts, 2))
@@ -143,11 +139,7 @@ class PairCut(_Partition):
 
 @frozen
 class RegionLoss(_Partition):
-    """
-    A fault in which all hosts of a geographic region lose their network, even among themselves.
-
-    If the simulation has only one region, it affects a third of the hosts.
-    """
+    """A region loses all networking, even internally; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         targets = draw_hosts(random, hosts, hosts // 3)
@@ -160,7 +152,7 @@ class RegionLoss(_Partition):
 
 @frozen
 class Flapping:
-    """A fault that toggles the link between two hosts or data centres every `amount` ms."""
+    """A fault that toggles the link between two hosts or regions every `amount` ms."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         period_ms = round(log_uniform(random, *PERIOD_S) * 1000)

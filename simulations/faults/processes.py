@@ -26,7 +26,7 @@ _REGIONS_DRAWN: Final = 1 << 16
 
 @frozen
 class Pause:
-    """A fault that suspends a simulated node process for a while, like SIGSTOP and SIGCONT."""
+    """SIGSTOP, and later SIGCONT."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         return Strike(0, duration_us(random, *PAUSE_S), "", draw_hosts(random, hosts, 1))
@@ -45,7 +45,7 @@ class Pause:
 
 @frozen
 class _KillFault:
-    """The base class of faults that kill simulated hosts, and restart them when the fault ends."""
+    """The base class of faults that kill hosts, and restart them when the fault ends."""
 
     is_power_loss: bool = False
 
@@ -64,7 +64,7 @@ class _KillFault:
             host.restart(incarnation)
 
     def targets(self, world: World, strike: Strike) -> tuple[int, ...]:  # noqa: ARG002 - as declared
-        """Return the numbers of the hosts to kill; by default, the scheduled fault's targets."""
+        """Return the numbers of the hosts to kill; by default, the strike's targets."""
         return strike.hosts
 
 
@@ -87,11 +87,7 @@ class CrashStorm(_KillFault):
 
 @frozen
 class RegionPowerLoss(_KillFault):
-    """
-    A fault that cuts the power of all simulated machines in a geographic region.
-
-    If the simulation has only one region, it affects a third of the hosts.
-    """
+    """All machines in a region lose power; with one region, a third of the hosts."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         targets = draw_hosts(random, hosts, hosts // 3)
@@ -103,7 +99,7 @@ class RegionPowerLoss(_KillFault):
 
 @frozen
 class RestartLoop:
-    """A fault that puts a simulated node in a crash loop: it dies `amount` ms after each start."""
+    """A process dies `amount` ms after each start."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         up_ms = round(log_uniform(random, *UP_MS))
@@ -130,7 +126,7 @@ class RestartLoop:
 
 @frozen
 class Churn:
-    """A fault in which many simulated hosts shut down cleanly, and later restart together."""
+    """A fault in which many hosts shut down cleanly, and later restart together."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         count = random.randint(max(1, hosts // 3), max(1, hosts - 1))

@@ -31,10 +31,10 @@ BANDWIDTH: Final = (8_000, 500_000)
 @frozen
 class Degradation:
     """
-    A fault that temporarily degrades one property of the whole network, such as packet loss.
+    Temporarily sets the network's *condition*, such as loss, to `amount` / *parts*.
 
-    The property *condition* is set to `amount` / *parts*. A random `amount` is drawn between *low*
-    and *high*; `--strike` may specify one outside that range.
+    A random `amount` is drawn between *low* and *high*; `--strike` may specify one outside that
+    range.
     """
 
     condition: str
@@ -62,7 +62,7 @@ class Degradation:
 
 @frozen
 class SlowLink:
-    """A fault that delays messages between two hosts, or two data centres, by `amount` µs."""
+    """A fault that delays messages between two hosts, or two regions, by `amount` µs."""
 
     def draw(self, random: Random, hosts: int) -> Strike:
         amount = round(log_uniform(random, *SLOW_US))

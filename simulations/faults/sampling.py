@@ -51,10 +51,10 @@ def between(first: Collection[int], second: Collection[int]) -> Pairs:
 
 def link_of(world: World, strike: Strike) -> Pairs:
     """
-    Return the (source, target) host pairs of the network link that a scheduled fault affects.
+    Return all directed host pairs between the two ends of the link that a strike affects.
 
-    If the fault's hosts span several geographic regions, one end of the link is those in the first
-    host's region; otherwise it is the first host alone. Its remaining hosts are the other end.
+    If its hosts span several regions, one end is those in the first host's region; otherwise it is
+    the first host alone. Its remaining hosts are the other end.
     """
     first = strike.hosts[0]
     region = world.hosts[first].region
@@ -65,7 +65,7 @@ def link_of(world: World, strike: Strike) -> Pairs:
 
 def region_hosts(world: World, strike: Strike) -> tuple[int, ...]:
     """
-    Return the simulated hosts that an outage of one geographic region affects.
+    Return the hosts that an outage of one region affects.
 
     Faults are drawn before hosts and regions exist, so `strike.amount` is a random number that
     indexes the sorted region names, modulo their count. If there is only one region, or the amount
@@ -79,7 +79,7 @@ def region_hosts(world: World, strike: Strike) -> tuple[int, ...]:
 
 
 def running(world: World, numbers: Iterable[int]) -> list[Host]:
-    """Return the simulated hosts with these *numbers* that are running and not paused."""
+    """Return the hosts with these *numbers* that are running and not paused."""
     hosts = [world.hosts[number] for number in numbers]
     return [host for host in hosts if host.is_up and not host.is_paused]
 

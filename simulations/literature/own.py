@@ -1,14 +1,14 @@
 """
 This project's protocol on the same workloads and topologies, with 15 real engines.
 
-Each workload event is one durable write by one host to a shared tree item, signed immediately as
-one log entry:
+Each workload event is one durable write by one host to a shared item, signed immediately as one
+entry:
 
 - `gset`: an element is added to an add-wins set;
 - `gcounter`: a counter is incremented by 1;
 - `gmapK`: the registers for the same keys as in the paper are set in one batch.
 
-An element is one operation in a log entry. As in the paper, it is counted each time it is sent,
+An element is one operation in an entry. As in the paper, it is counted each time it is sent,
 whether in a push or an anti-entropy response. Bytes include all encoded messages, comparisons of
 log hashes among them, and exclude the channel's framing, as the paper does.
 
@@ -89,17 +89,17 @@ class OwnMetrics:
     @property
     def unsigned_bytes(self) -> int:
         """
-        The bytes that all hosts sent, minus the signature of each log entry transmitted.
+        The bytes that all hosts sent, minus the signature of each entry transmitted.
 
-        Other security overhead still counts, such as hashes and the id of the permission grant
-        under which each entry was written.
+        Other security overhead still counts, such as hashes and the id of the grant under which
+        each entry was written.
         """
         return self.sent_bytes - SIGNATURE_BYTES * self.entries
 
 
 @define(eq=False)
 class _Meter(Watcher):
-    """Counts the messages, bytes, log entries and write operations that simulated hosts send."""
+    """Counts the messages, bytes, entries and operations that hosts send."""
 
     world: World
     payload: int = 0
@@ -130,7 +130,7 @@ class _Meter(Watcher):
 
 @define(eq=False)
 class _Created(Watcher):
-    """Captures the id of the newly created tree item to which all hosts of the benchmark write."""
+    """Waits for the item that all will write to."""
 
     node: WorknodeId = field(default=WorknodeId(b""))
 
@@ -140,7 +140,7 @@ class _Created(Watcher):
 
 
 def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write, ...]:
-    """Translate one update of a CRDT benchmark workload into writes to the tree item *node*."""
+    """Translate one update of a CRDT benchmark workload into writes to the item *node*."""
     percentage = percentage_of(workload.name)
     if percentage is not None:
         keys = keys_of(event, percentage)
@@ -153,7 +153,7 @@ def writes_of(workload: Workload, event: Event, node: WorknodeId) -> tuple[Write
 
 @define(eq=False)
 class _Schedule:
-    """Performs the scheduled writes and host crashes of one run of the replication benchmark."""
+    """Performs the scheduled writes and crashes of one run."""
 
     world: World
     workload: Workload
@@ -172,7 +172,7 @@ class _Schedule:
 
 
 def _has_converged(world: World) -> bool:
-    """Whether all simulated hosts are running and store the same log entries."""
+    """Whether all hosts are up and store the same entries."""
     if len(world.up) < len(world.hosts):
         return False
     first, *rest = (host.running.replica.port.roots() for host in world.hosts)
@@ -180,7 +180,7 @@ def _has_converged(world: World) -> bool:
 
 
 def _prepare_world(topology: Topology, seed: int) -> tuple[World, WorknodeId]:
-    """Start a simulated mesh with this topology and one shared tree item; return it and that id."""
+    """Start a simulated mesh with this topology and one shared item; return it and that id."""
     world = World(seed)
     world.spawn(len(topology), edges=links(topology))
     world.run(until_s=world.now_s + SETTLE_S)

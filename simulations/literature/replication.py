@@ -48,7 +48,7 @@ Dot: TypeAlias = tuple[int, int]
 
 @frozen
 class FullState:
-    """The message of state-based replication: a replica's complete CRDT state."""
+    """A replica's complete state."""
 
     state: State
 
@@ -88,7 +88,7 @@ Send: TypeAlias = tuple[int, Message]
 
 
 def payload(message: Message) -> int:
-    """Count the CRDT elements, such as set members, that a replication message carries."""
+    """Elements of state in a message."""
     match message:
         case FullState(state) | Group(_, state):
             return elements(state)
@@ -136,12 +136,12 @@ def message_bytes(message: Message) -> int:
 
 
 class Replica(Protocol):
-    """The interface of one node's state machine in a benchmarked CRDT replication algorithm."""
+    """One node's state machine."""
 
     state: State
 
     def update(self, delta: State) -> None:
-        """Join the delta of a local write into this replica's CRDT state."""
+        """Join a local delta."""
 
     def synchronize(self) -> list[Send]:
         """Return the messages that this replica sends its neighbours in a periodic sync round."""

@@ -33,7 +33,7 @@ class Plan:
 
 @frozen
 class Row:
-    """One run of the replication benchmark: its parameters and its measured costs."""
+    """A run and its costs."""
 
     plan: Plan
     metrics: Metrics | OwnMetrics
@@ -58,7 +58,7 @@ def plans(workloads: Iterable[str], algorithms: Sequence[str], *, seed: int) -> 
 
 
 def perform_one(plan: Plan) -> Row:
-    """Run the replication benchmark for one workload, topology and algorithm; return its costs."""
+    """Perform one run."""
     workload, topology = WORKLOADS[plan.workload], TOPOLOGIES[plan.topology]
     if plan.algorithm == OURS:
         return Row(plan, run_own(workload, topology, seed=plan.seed))

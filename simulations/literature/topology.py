@@ -55,7 +55,7 @@ TOPOLOGIES: Final = {"tree": TREE, "mesh": MESH}
 
 
 def links(topology: Topology) -> tuple[tuple[int, int], ...]:
-    """Return each edge of a network topology once, as (lower, higher) node numbers, sorted."""
+    """Each link once, as (lower, higher), in order."""
     return tuple(
         (node, other)
         for node, others in enumerate(topology)

@@ -44,7 +44,7 @@ _FIRST_STAMP: Final = 1_700_000_000_000 << 16
 
 
 class State(Protocol):
-    """A state-based CRDT (a lattice) that can compute the delta that another replica lacks."""
+    """A lattice that can compute the delta that another state lacks."""
 
     def bottom(self) -> Self: ...
 
@@ -109,11 +109,7 @@ def keys_of(event: Event, percentage: int) -> list[int]:
 
 
 def percentage_of(name: str) -> int | None:
-    """
-    Return the percentage of keys that a map workload updates, such as 30 for `gmap30`.
-
-    Returns None if *name* is not that of a map workload.
-    """
+    """The K of `gmapK`; None for another workload."""
     return int(name.removeprefix("gmap")) if name.startswith("gmap") else None
 
 

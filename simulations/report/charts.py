@@ -182,7 +182,7 @@ def strikes(data: ReportData) -> str:
 
 
 def _spans(data: ReportData) -> dict[tuple[str, float, float], list[int]]:
-    """Map each scheduled fault's (kind, start, end), in simulated seconds, to its target hosts."""
+    """Map each strike's (kind, start, end), in simulated seconds, to its hosts."""
     began_s = data["result"]["began_s"] or 0.0
     healed_s = data["result"]["healed_s"] or data["result"]["virtual_s"]
     found: dict[tuple[str, float, float], list[int]] = {}
@@ -227,7 +227,7 @@ def divergence(data: ReportData) -> str:
 
 
 def traffic(data: ReportData) -> str:
-    """Chart the messages and bytes that each simulated host sent."""
+    """Chart the messages and bytes that each host sent."""
     hosts, sent = data["hosts"], data["sent"]
     figure = Figure(figsize=(WIDTH_IN, 2.6), layout="constrained")
     for axes, key, colour, scale, unit in zip(
@@ -247,7 +247,7 @@ def traffic(data: ReportData) -> str:
 
 
 def queues(data: ReportData) -> str:
-    """Chart the greatest depth of each kind of queue on any simulated host, over time."""
+    """Chart the greatest depth of each kind of queue on any host, over time."""
     samples = data["samples"]
     title = "Greatest queue depth over all hosts"
     figure, axes = _over_time(data, 2.8, title=title, y="depth + 1 (log)")
@@ -293,7 +293,7 @@ def convergence(data: ReportData) -> str:
 
 def sharing(runs: Sequence[SharingResult]) -> str:
     """
-    Chart an experiment in which agents in all data centres run tasks assigned to one of them.
+    Chart the experiment in which all regions help one.
 
     It shows the time to finish all tasks, and how often an agent lost a race to claim one.
     """

@@ -152,12 +152,7 @@ def _tasks(result: ReportData) -> list[str]:
 
 
 def _work(result: ReportData) -> list[str]:
-    """
-    Render tables of completed tasks by the geographic region of the agent and of the task.
-
-    They show how much work idle agents took over from other regions, and the time that it all took.
-    Returns nothing if the simulation did not assign tasks to regions.
-    """
+    """Render which regions did whose tasks and how long it took, if tasks have regions."""
     if not result["worked"]:
         return []
     pairs = {tuple(name.split(" for ")): count for name, count in result["worked"].items()}

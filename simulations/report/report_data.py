@@ -22,7 +22,7 @@ SCHEMA_VERSION: Final = 1
 
 
 def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
-    """Return everything that the report shows about one simulation run, as JSON values."""
+    """Return the full data of one run."""
     hosts, least = meters.world.hosts, meters.received
     strikes = strikes_of(plan)
     chosen = range(len(strikes)) if plan.only is None else plan.only
@@ -56,11 +56,7 @@ def of_run(plan: Plan, result: Result, meters: Meters) -> dict[str, Any]:
 
 
 def _strike_data(world: World, strike: Strike) -> dict[str, Any]:
-    """
-    Return a fault scheduled for injection as JSON values, listing the hosts that it affects.
-
-    For an outage of a whole geographic region, these are all the simulated hosts located there.
-    """
+    """Return a strike as JSON values, with the hosts that it affects, after region selection."""
     hosts = region_hosts(world, strike) if strike.kind in REGIONAL else strike.hosts
     return {**attrs.asdict(strike), "hosts": list(hosts)}
 
@@ -71,7 +67,7 @@ def as_data(result: Result) -> dict[str, Any]:
 
 
 def of_all(results: Sequence[Result]) -> dict[str, Any]:
-    """Return a summary of many simulation runs as JSON values, with results sorted by seed."""
+    """Return a summary of many runs, by seed."""
     ordered = sorted(results, key=lambda result: result.seed)
     faults: dict[str, int] = {}
     for result in ordered:

@@ -23,7 +23,7 @@ _OVERHEAD_S: Final = 60.0
 
 
 class MatplotlibMissing(Exception):
-    """Raised when an HTML report is requested, but matplotlib is not installed."""
+    """matplotlib is not installed."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -34,7 +34,7 @@ class MatplotlibMissing(Exception):
 
 @frozen
 class Measured:
-    """A simulation run with the samples for its report's charts, and the CPU and memory it used."""
+    """A metered run and the resources that it used."""
 
     plan: Plan
     result: Result
@@ -44,7 +44,7 @@ class Measured:
 
 
 def measure(plan: Plan, *, watchers: Sequence[Callable[[World], Watcher]] = ()) -> Measured:
-    """Run a simulation while sampling the data for a report; *watchers* adds further observers."""
+    """Run a simulation while sampling the data for a report; *watchers* adds further watchers."""
     created: list[Meters] = []
     began_s = time.process_time()
     every_us = round((plan.minutes * 60 + _OVERHEAD_S) * SECOND_US / SAMPLES_MAX)
