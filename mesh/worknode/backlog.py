@@ -101,6 +101,10 @@ class ClaimIndex:
     def _author(self, claim: Step) -> NodeKey:
         return self.order(dot_entry(claim.at))[0]
 
+    def get(self, author: NodeKey, task: WorknodeId) -> Step | None:
+        """Return the claim of the mesh node *author* on a task, if it has the current one."""
+        return self._held.get(author, {}).get(task)
+
     def authors(self) -> set[NodeKey]:
         """Return the keys of the nodes that currently have a claim on any task."""
         return {author for author, tasks in self._held.items() if tasks}

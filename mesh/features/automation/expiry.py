@@ -93,19 +93,29 @@ async def clean_up(node: Node) -> None:
     """
     Release task claims and pause triggers whose API token or grant has expired or been revoked.
 
-    Cost: O(this node's claims + tokens).
+    Cost: O(changed tasks + tokens + claims under expiring grants), and O(this node's claims) while
+    a token that has ended or is confined to a subtree holds one.
     """
     await node.settled()
     tokens, now_ms = tokens_of(node), node.now().wall_ms
     valid, ended = tokens.valid(now_ms), tokens.ended(now_ms)
-    others = node.services.get(_GrantEnds).ended(node, now_ms)
-    for task_id in sorted({*node.tasks.claimed([node.node_key]), *others}):
+    ending = node.services.get(_GrantEnds).ended(node, now_ms + _NOTICE_MS)
+    limited = [*ended, *(token for token in valid if token.under)]
+    for task_id in sorted({*ending, *_claimed_with(node, limited)}):
         if cause := _why_orphaned(node, task_id, valid, ended):
             await _release(node, task_id, cause)
     for token in ended:
         if not token.is_browser:
             await _pause_triggers(node, token)
         tokens.forget(token)
+
+
+def _claimed_with(node: Node, tokens: list[Token]) -> list[WorknodeId]:
+    sessions = {session_id(token.session) for token in tokens if not token.is_browser}
+    if not sessions or node.tasks.claims.sessions(node.node_key).keys().isdisjoint(sessions):
+        return []
+    claims = node.tasks.claims_of(node.node_key)
+    return [task_id for task_id, claim in claims.items() if claim.session in sessions]
 
 
 def _why_orphaned(node: Node, task_id: WorknodeId, valid: list[Token], ended: list[Token]) -> str:

@@ -32,6 +32,7 @@ from mesh.features.tasks.claim_outcomes import (
     end_unfinished,
     release_count,
 )
+from mesh.features.tasks.own_claims import ClaimWatch
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -137,9 +138,9 @@ async def release_dead_claims(node: Node) -> None:
     """
     End this node's task claims that exceed `max_duration` or whose OS process has died.
 
-    Cost: O(this node's claims). It runs every second, so it loads no task that has no time limit.
+    It runs every second, so it reads only the claims that `ClaimWatch` suspects.
     """
-    claims = node.tasks.claims_of(node.node_key)
+    claims = await node.services.get(ClaimWatch).suspects(node)
     # Deaths are noted before the spool is read: a live worker could still add its result.
     dead = await _dead_sessions(node, {claim.session for claim in claims.values()})
     await _deliver_spool(node)

@@ -21,6 +21,7 @@ from mesh.worknode.record_cache import RecordCache
 from mesh.worknode.text import id_bytes
 from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.tasks.test_lifecycle import single_node
+from tests.work import counted
 
 DEAD = Process(1, "never")
 JOB = job_session(1, DEAD)
@@ -138,3 +139,19 @@ async def test_periodic_checks_do_not_load_tasks_whose_claims_are_in_order(
         await expiry.clean_up(node)
         assert loaded, "the agent's record is read"
         assert not loaded & tasks
+
+
+async def test_periodic_checks_cost_the_same_for_any_number_of_claims(tmp_path: Path) -> None:
+    async with single_node(tmp_path) as mesh:
+        node, calls = mesh.context.node, []
+        for count in (1, 30):
+            for number in range(count):
+                await mesh.new("task")
+                await mesh.do("ready", f"agent-{count}-{number}", claim=True)
+            for _ in range(2):
+                with counted() as work:
+                    await claim_reaper.release_dead_claims(node)
+                    await expiry.clean_up(node)
+            calls.append(work.calls)
+        assert len(node.tasks.claimed()) == 31
+        assert calls[1] < 1.5 * calls[0]
