@@ -49,5 +49,15 @@ def copy_delay_s(
     return max(0, rank - missing + 1) * (STEP_S + size / SLOW_BYTES_PER_S)
 
 
+def is_surplus(own: NodeKey, digest: bytes, holders: Collection[NodeKey]) -> bool:
+    """
+    Whether this node may drop its copy, because enough of *holders* rank before it.
+
+    The best-ranked holders never drop theirs, so nodes that decide at the same time leave enough.
+    """
+    own_score = _score(digest, own)
+    return sum(_score(digest, other) < own_score for other in holders) >= COPIES
+
+
 def _score(digest: bytes, node: NodeKey) -> bytes:
     return hashlib.sha256(digest + node).digest()

@@ -2,7 +2,7 @@
 The replicator: a background service that keeps this node's blob store in line with the log.
 
 It fetches and confirms copies of files that have too few, withdraws confirmations whose bytes are
-gone, removes deleted and expired files, and verifies old blobs.
+gone, removes surplus copies and deleted and expired files, and verifies old blobs.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.rights import would_be_valid
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
-from mesh.transfer.placement import copy_delay_s
+from mesh.transfer.placement import copy_delay_s, is_surplus
 from mesh.worknode.files import COPIES, FileRecord, file_record
 
 #: How often changed records are looked at, and how often all of them.
@@ -43,6 +43,9 @@ SWEEP_S: Final = 600.0
 #: The copies on a member that has not been heard for this long are replaced. A guess: longer than
 #: a reboot.
 ABSENT_S: Final = 600.0
+#: A copy is surplus only beside those of members that have been reliable for this long. Otherwise
+#: a laptop's files would be copied and dropped again every weekend.
+STEADY_S: Final = 7 * DAY_S
 #: The pause after a failed download. It doubles up to `SWEEP_S`.
 RETRY_S: Final = 5.0
 #: A blob is removed once this process has seen it without a record for this long. So is a partial
@@ -71,6 +74,8 @@ class Replicator:
     _has_work: trio.Event = field(factory=trio.Event)
     #: Every holder that a reviewed record named, and whether it was considered reliable then.
     _reliable: dict[NodeKey, bool] = field(factory=dict)
+    #: Since when each of them has been reliable without a break.
+    _steady_s: dict[NodeKey, float] = field(factory=dict)
     #: When each blob without a record was first found so.
     _orphaned_s: dict[bytes, float] = field(factory=dict)
     _sweep_due_s: float = 0.0
@@ -100,7 +105,9 @@ class Replicator:
         if any(
             self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
         ):
-            self._reliable.clear()
+            known, self._reliable = self._reliable, {}
+            for key in known:
+                self._counts(key)
             index.changed.update(record.digest for record in index.records.values())
         slices = TimeSlices(self.node, is_background=True)
         while index.changed:
@@ -122,11 +129,29 @@ class Replicator:
             has_bytes = is_stored or storage.blobs.partial_size(digest)
             if records and not live and has_bytes and may_discard(node):
                 await storage.run(storage.blobs.remove, digest)
+            if live and is_stored and self._is_surplus(live):
+                # The confirmations go first: a crash then leaves a cached file, not a false copy.
+                await node.submit([self._withdrawal(record) for record in live])
+                await storage.run(storage.blobs.remove, digest)
+                return
             for record in live:
                 if node.node_key not in record.holders:
                     self._schedule_copy(record, is_stored=is_stored)
                 elif not is_stored:
-                    await node.submit([RemoveFromSet(record.id, NS_COMMENT, COPIES, node.node_key)])
+                    await node.submit([self._withdrawal(record)])
+
+    def _withdrawal(self, record: FileRecord) -> RemoveFromSet:
+        return RemoveFromSet(record.id, NS_COMMENT, COPIES, self.node.node_key)
+
+    def _is_surplus(self, records: list[FileRecord]) -> bool:
+        """Whether this node has confirmed all *records* of one blob, and none needs its copy."""
+        own, digest = self.node.node_key, records[0].digest
+        holders = frozenset.intersection(*(record.holders for record in records))
+        if own not in holders or not is_surplus(own, digest, holders):
+            return False
+        reliable = [key for key in holders & self._online() if self._counts(key)]
+        steady = [key for key in reliable if trio.current_time() - self._steady_s[key] >= STEADY_S]
+        return is_surplus(own, digest, steady) and may_discard(self.node)
 
     def _schedule_copy(self, record: FileRecord, *, is_stored: bool) -> None:
         delay_s = self._delay_s(record)
@@ -140,13 +165,21 @@ class Replicator:
 
     def _delay_s(self, record: FileRecord) -> float | None:
         """Return how long to wait before copying a file, or None if it has enough copies."""
-        copies = sum(
-            self._reliable.setdefault(key, self._is_reliable(key)) for key in record.holders
-        )
+        copies = sum(map(self._counts, record.holders))
         others = self._online() - record.holders
         candidates = [key for key in others if is_permanent(self.node, key)]
         own, digest = self.node.node_key, record.digest
         return copy_delay_s(own, digest, record.size, copies=copies, candidates=candidates)
+
+    def _counts(self, holder: NodeKey) -> bool:
+        """Whether *holder* is reliable. From now on, a change of that has all files reviewed."""
+        if holder not in self._reliable:
+            self._reliable[holder] = self._is_reliable(holder)
+            if self._reliable[holder]:
+                self._steady_s.setdefault(holder, trio.current_time())
+            else:
+                self._steady_s.pop(holder, None)
+        return self._reliable[holder]
 
     def _is_reliable(self, holder: NodeKey) -> bool:
         now = self.node.now()

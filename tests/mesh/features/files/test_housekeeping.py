@@ -13,7 +13,7 @@ from mesh.features.files.storage import FileStorage
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
 from tests.mesh.features.files.test_logs import start_attempt
 from tests.mesh.features.files.test_replication import WAIT_S, replicating
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import mesh_of, until
 
 pytestmark = pytest.mark.integration
 
@@ -119,3 +119,21 @@ async def test_a_new_log_is_attached_without_listing_the_others(tmp_path, monkey
         assert len(await anna.do("file_list", node=task)) == 1
         assert task in listed
         assert "attempts" not in listed
+
+
+async def test_only_the_surplus_copy_is_dropped_once_the_others_are_steady(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        members = [mesh.anna, *[await mesh.join(name) for name in ("ben", "cleo", "dan")]]
+        for member in members:
+            await mesh.agree(*members)
+            file = await attach(member, "/", b"data")
+        await mesh.agree(*members)
+        replicators = [sweeper(member, monkeypatch) for member in members]
+        await until(lambda: all(len(replicator._online()) >= 3 for replicator in replicators))
+        for steady_s, expected in ((replication.STEADY_S, 4), (0, 3), (0, 3)):
+            monkeypatch.setattr(replication, "STEADY_S", steady_s)
+            for replicator in replicators:
+                await replicator.review()
+            await mesh.agree(*members)
+            assert sum(blob(member, file).exists() for member in members) == expected
+            await wait_for_copies(mesh.anna, file, expected)
