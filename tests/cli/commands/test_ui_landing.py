@@ -14,6 +14,7 @@ from tests.browser import Browser, Page
 from tests.cli.commands.test_ui import MARKUP, browser, call, driver, fail  # noqa: F401 - fixtures
 from tests.cli.machine import Machine
 from tests.mesh.features.files.test_transcript import recorded, said
+from tests.mesh.features.landing.test_pull_request_records import proposed
 from tests.mesh.features.members import Member
 from tests.mesh.features.reporting import deliveries
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, as_lander, delivered, land
@@ -81,3 +82,17 @@ def test_the_morning_after(driver: Browser, running: Machine) -> None:  # noqa: 
         assert not page.all("main img, dialog img")
     page.click(".segments a", "Raw")
     page.one(".log", '"type":"system"')
+
+
+def test_pull_requests_are_linked(driver: Browser, running: Machine) -> None:  # noqa: F811
+    state = {"ci": "passed", "waits": "waits for a review", "needs_person": True}
+    task = trio.run(partial(proposed, Remote(running), **state))
+    page = Page(driver, call(running, "ui")["url"])
+    for view, selector in (
+        ("overview", '[aria-label="Inbox"]'),
+        ("queue", '[aria-label="main"]'),
+        (f"queue?task={task}", ".callout"),
+    ):
+        page.go(view)
+        page.one(f'{selector} a[href="https://forge.example/7"]')
+        page.one(selector, "passed")

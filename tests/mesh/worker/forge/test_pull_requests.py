@@ -6,6 +6,7 @@ import pytest
 
 from mesh.features.landing.receipts import LandingStatus, landing_status
 from mesh.worker.forge.protocol import State
+from mesh.worker.forge.settings import ForgeSettings
 from mesh.worker.git.settings import GitSettings
 from mesh.worker.protocols import Outcome
 from mesh.worknode.text import id_bytes
@@ -358,3 +359,29 @@ def test_a_merged_issue_that_is_labelled_again_gets_a_new_pull_request(team):
         site.merge(number, "squash")
         worker.land()
         assert (team.person.stage(task), site.git("git show main:a")) == ("done", str(number))
+
+
+def test_instead_of_moves_an_open_pull_request(team):
+    task = team.propose(team.worker())
+    team.site.git("git update-ref refs/heads/next main")
+    worker = team.worker()
+    lander = GitSettings(branch="next").lander(
+        worker.lander.repository, team.shell, instead_of="main"
+    )
+    variables = {"GH_TOKEN": team.site.token()}
+    writer = ForgeSettings(variables=variables, url=team.site.url, poll_s=0, merge=True).writer(
+        lander
+    )
+    writer.land_all(worker.client)
+    assert team.person.show(task)["landing"]["branch"] == "next"
+    assert team.site.git("git show next:a") == "a"
+
+
+def test_a_failed_check_or_a_protected_path_opens_no_pull_request(team):
+    worker = team.worker(git={"check": "test ! -e bad", "protect": ("a",)})
+    held, failed = team.propose(worker), team.propose(worker, "Bad", "touch bad")
+    assert [team.person.stage(task) for task in (held, failed)] == ["review", "waiting"]
+    assert team.site.pull_numbers() == []
+    team.person.call("review", {"node": held, "approve": True})
+    worker.land()
+    assert team.site.pull_numbers() == [1]

@@ -1,0 +1,80 @@
+"""What the node records of pull requests, and who may write to the forge."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.core.errors import Conflict
+from mesh.features.landing import forge_writer
+from tests.mesh.features.members import mesh_of
+from tests.mesh.features.reporting.deliveries import (
+    REPOSITORY,
+    as_lander,
+    commit_of,
+    delivered,
+    merge_of,
+)
+
+pytestmark = pytest.mark.integration
+TREE = "c" * 40
+
+
+@pytest.fixture
+async def anna(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        yield members.anna
+
+
+async def proposed(member, title="Add a", outcome="passed", **fields):
+    task = await delivered(member, title, pull_request=True)
+    commits = {"delivered": commit_of(task), "commit": merge_of(task)}
+    await as_lander(member, "receipt", task, **commits, tree=TREE, outcome=outcome)
+    record = [
+        list(pair) for pair in {"number": 7, "url": "https://forge.example/7", **fields}.items()
+    ]
+    await member.do(
+        "pull_request_record", "lander", node=task, delivered=commit_of(task), fields=record
+    )
+    return task
+
+
+async def merge(member, task, tree=TREE):
+    commits = {"commit": merge_of(task), "head": commit_of(task)}
+    await member.do("pull_request_merged", "lander", node=task, branch="main", tree=tree, **commits)
+
+
+@pytest.mark.parametrize(
+    ("outcome", "tree", "status"),
+    [("passed", TREE, "checked"), ("passed", "d" * 40, "merged"), ("unchecked", TREE, "merged")],
+)
+async def test_a_merge_is_checked_only_if_its_tree_has_passed(anna, outcome, tree, status):
+    task = await proposed(anna, outcome=outcome)
+    await merge(anna, task, tree)
+    assert (await anna.do("show", node=task))["landing"]["status"] == status
+
+
+async def test_feedback_on_one_delivery_is_returned_once(anna):
+    task = await proposed(anna)
+    feedback = {"node": task, "commit": commit_of(task), "feedback": ["More."]}
+    await anna.do("pull_request_return", "lander", **feedback)
+    with pytest.raises(Conflict):
+        await anna.do("pull_request_return", "other", **feedback)
+    assert (await anna.do("show", node=task))["stage"] == "ready"
+
+
+async def test_only_a_web_address_becomes_a_link(anna):
+    task = await proposed(anna, url="javascript:alert(1)")
+    assert (await anna.do("show", node=task))["pull_request"]["url"] == ""
+
+
+async def test_a_writer_keeps_its_duty_until_it_is_gone_or_outranked(anna, monkeypatch):
+    async def asks(session, **more):
+        duty = {"repository": REPOSITORY, "duty": "main"}
+        return (await anna.do("forge_writer", session, **duty, **more))["is_mine"]
+
+    assert await asks("killed", process="1:never")
+    assert [await asks("first"), await asks("second"), await asks("first")] == [True, False, True]
+    assert await asks("second", merges=True) and not await asks("first", merges=True)
+    assert await asks("first", take_over=True)
+    monkeypatch.setattr(forge_writer, "EXPIRE_MS", 0)
+    assert await asks("second")
