@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
 from attrs import evolve, frozen
@@ -31,6 +31,8 @@ _ACTION: Final = re.compile(r"(.* / (.*)) \([a-z_]+\)")
 @frozen
 class Gitea(Rest):
     """Implements `Forge`."""
+
+    newest_first: ClassVar = {"sort": "recentupdate"}
 
     @classmethod
     def at(cls, api: str, slug: str, token: str) -> Gitea:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
 from attrs import frozen
@@ -43,6 +43,8 @@ _CONCLUSIONS: Final[dict[str | None, Result]] = {
 @frozen
 class GitHub(Rest):
     """Implements `Forge`."""
+
+    newest_first: ClassVar = {"sort": "updated", "direction": "desc"}
 
     @classmethod
     def at(cls, api: str, slug: str, token: str) -> GitHub:

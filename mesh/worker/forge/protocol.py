@@ -180,6 +180,9 @@ class Forge(Protocol):
     def open_pulls(self) -> Sequence[PullRequest]:
         """List the open pull requests, without what the forge thinks of merging them."""
 
+    def recently_merged(self) -> Sequence[PullRequest]:
+        """List the merged ones among a page of the most recently changed closed pull requests."""
+
     def pull(self, number: int) -> PullRequest: ...
 
     def find_pull(self, branch: str, base: str) -> PullRequest | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 from urllib.parse import quote, urlencode
 
 from attrs import field, frozen
@@ -55,6 +55,8 @@ class Rest:
         page_size: The query parameter that asks for the largest pages.
     """
 
+    newest_first: ClassVar[dict[str, str]]
+
     http: Http
     slug: str
     page_size: str
@@ -83,6 +85,11 @@ class Rest:
 
     def open_pulls(self) -> list[PullRequest]:
         return self.http.pages(self.listing("/pulls", state="open"), own_pull)
+
+    def recently_merged(self) -> list[PullRequest]:
+        path = self.listing("/pulls", state="closed", **self.newest_first)
+        closed = self.http.get(path, lambda page: list(map(own_pull, page)))
+        return [pull for pull in closed if pull and pull.state is State.MERGED]
 
     def pull(self, number: int) -> PullRequest:
         return self.http.get(self.path(f"/pulls/{number}"), pull_in)

@@ -56,7 +56,8 @@ class Writer(Lander):
     _watcher: Watcher | None = None
     _issues: Issues | None = None
     _duties: dict[str, bool] = field(factory=dict)
-    _named: set[str] = field(factory=set)
+    #: The tasks whose pull requests were open at the last complete poll.
+    _named: set[str] | None = None
     _poll_at_s: float = 0.0
     #: The errors of the last poll and of this one, by what they were about.
     _errors: dict[str, MeshError] = field(factory=dict)
@@ -172,6 +173,8 @@ class Writer(Lander):
             listed = {pull.branch: pull for pull in watcher.forge.open_pulls()}
             # A task that was cancelled is not listed, and its pull request may just have merged.
             named, last = set(filter(None, map(task_of, listed))), self._named
+            if last is None:
+                last = self._merged_though_cancelled(client, watcher.forge)
             tasks = self._for_target(self._tasks(client, sorted(named | last)))
             watcher.keep_only(tasks)
             self.open_count = sum(
@@ -188,6 +191,12 @@ class Writer(Lander):
             for task in self._for_target(self._tasks(client, [])):
                 self._record_wait(client, task, "pull requests", error)
             raise
+
+    def _merged_though_cancelled(self, client: Client, forge: Forge) -> set[str]:
+        """Return the cancelled tasks that a person has merged while no writer was running."""
+        named = filter(None, (task_of(pull.branch) for pull in forge.recently_merged()))
+        tasks = self._tasks(client, list(named))
+        return {task["id"] for task in tasks if task["stage"] == Stage.CANCELLED}
 
     def _for_target(self, tasks: list[ForgeTask]) -> list[ForgeTask]:
         targets = {self.server.branch, self.target.selection.get("instead_of")} - {None}

@@ -28,7 +28,7 @@ export const landingCounts = (landings) => Object.entries(landings)
 export const flagList = (flags = []) => flags.length > 0 && h('ul.flags', {},
   flags.map(({ code, message }) => h('li', { 'data-tone': FLAG_TONES[code] ?? 'warn' }, sentence(message))));
 
-const external = (href, text) => h('a', { href, target: '_blank', rel: 'noopener noreferrer' }, text);
+const external = (href, text) => h('a.link', { href, target: '_blank', rel: 'noopener noreferrer' }, text);
 
 /** A link to a pull request, and its state. The node passes on only web addresses. */
 const pullRequest = ({ number, url, state, ci, review }) => h('p.meta', {},
@@ -41,7 +41,9 @@ export const waitText = ({ message, hint }) => [
 ];
 
 /** The landing of a task with its receipt, and its flags. */
-export function outcome({ landing, flags, pull_request: pull }) {
+export function outcome({ landing, flags, wait, pull_request: recorded }) {
+  // Such a wait has the link and the state already.
+  const pull = wait?.code === 'pull_request' ? null : recorded;
   if (!landing && !flags?.length && !pull) return null;
   const receipt = landing?.receipt;
   const tone = flags.some(({ code }) => code in FLAG_TONES) ? 'bad' : flags.length ? 'warn' : LANDINGS[landing?.status]?.[1];

@@ -58,6 +58,7 @@ def test_a_pull_request_is_opened_once_and_found_in_every_state(site, forge, tmp
     merged = forge.find_pull(BRANCH, "main")
     assert (merged.state, merged.branch, merged.head) == (State.MERGED, BRANCH, head)
     assert merged.merge_commit == forge.pull(pull.number).merge_commit != head
+    assert [listed.branch for listed in forge.recently_merged()] == [BRANCH]
     assert merged.merge_commit == site.git("git rev-parse main")
 
 

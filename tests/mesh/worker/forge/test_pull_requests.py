@@ -223,6 +223,7 @@ def test_a_merge_completes_a_task_that_is_no_longer_landing(team, meanwhile):
         worker.do(task, "true", Outcome.TASK_FAILED)
     if meanwhile == "cancelled":
         team.person.call("cancel", {"node": task})
+        worker = team.worker()
     team.site.merge(1, "squash")
     worker.land()
     if checkout is not None:
