@@ -10,11 +10,9 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.errors import UsageError
+from mesh.worker.sandbox import registries
 
 _WEB_PORTS: Final = (80, 443)
-_REGISTRIES: Final = {
-}
-SETS: Final = {**_REGISTRIES, "@registries": tuple(h for s in _REGISTRIES.values() for h in s)}
 _AUTHORITY: Final = re.compile(
     r"(?P<host>(?:\*\.)?[a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:.]+\])\.?(?::(?P<port>[0-9]{1,5}))?"
 )
@@ -56,14 +54,16 @@ class Host:
 
 
 def parse_rules(values: Iterable[str]) -> tuple[Host, ...]:
-    """Read the values of `mesh.allowHost`. Raises UsageError."""
+    """Read the values of `mesh.allowHost`. Raises UsageError or Precondition."""
     rules = []
     for word in (word for value in values for word in value.replace(",", " ").split()):
-        for text in SETS.get(word.lower(), (word,)):
+        is_set = word.lower() in registries.NAMES
+        for text in registries.hosts_of(word.lower()) if is_set else (word,):
             if (rule := Host.parse(text)) is None:
                 raise UsageError(
                     f"the git setting mesh.allowHost has {word!r:.80}, which is not a host",
-                    hint=f"use HOST, HOST:PORT or *.DOMAIN, without a scheme; or {', '.join(SETS)}",
+                    hint="use HOST, HOST:PORT or *.DOMAIN, without a scheme; or "
+                    + ", ".join(registries.NAMES),
                 )
             rules.append(rule)
     return tuple(dict.fromkeys(rules))
@@ -79,7 +79,7 @@ def refusal(rules: Sequence[Host], target: Host, addresses: Sequence[str] = ()) 
     """
     if not any(rule.covers(target) for rule in rules):
         shown = Host(target.name) if target.port in _WEB_PORTS else target
-        sets = (name for name, hosts in SETS.items() if str(shown) in hosts)
+        sets = (name for name, hosts in registries.FIXED.items() if str(shown) in hosts)
         setting = next(sets, str(shown))
         return f"the sandbox refused {shown}; allow it: git config --add mesh.allowHost {setting}"
     for text in addresses:
