@@ -23,6 +23,7 @@ from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import WorkView, work_view
 from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
+from mesh.features.landing.old_bundles import delete_superseded
 from mesh.features.landing.records import (
     COMMITS,
     commit_in,
@@ -181,6 +182,16 @@ class _Role:
             "superseded_writes": sum(chain.writes for chain in others),
         }
 
+    def superseded_files(self) -> set[str]:
+        """Return the bundles that only earlier landers of this branch name."""
+        view, reader = self.view(), read_fields(self.context.node.replica, self.folder)
+        files = {segment["file"] for chain in view["superseded"] for segment in chain}
+        files -= {segment["file"] for segment in view["segments"]}
+        # Two branches at one commit share a bundle.
+        names = [key[1] for key in reader.cell_keys() if not key[1].startswith(self.name)]
+        others = str([reader.register(NS_PLAIN, name) for name in names])
+        return {file for file in files if file is not None and file not in others}
+
     def require(self) -> RoleView:
         """Return the branch's merge state. Raises Conflict unless this node may merge into it."""
         view = self.view()
@@ -267,6 +278,9 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
     if role.succession.is_overwritten():
         writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(dict(role.stored))))
     await context.submit(writes)
+    if args["keep"] < len(segments):
+        old = _Role(context, role.repository, role.branch).superseded_files()
+        await delete_superseded(context, old, first=segments[0]["file"])
     return {"advanced": True}
 
 
