@@ -62,25 +62,6 @@ class DialError(Exception):
     """A TCP connection to a peer could not be opened. The message gives the cause."""
 
 
-def parse_address(text: str) -> Address:
-    """
-    Parse HOST:PORT, with IPv6 hosts in brackets.
-
-    Raises:
-        UsageError: The text is not in that format.
-    """
-    host, colon, port = text.strip().rpartition(":")
-    bracketed = host.startswith("[") and host.endswith("]")
-    if bracketed:
-        host = host[1:-1]
-    is_number = port.isascii() and port.isdigit() and int(port) <= PORT_MAX
-    if not colon or not host or not is_number or (":" in host and not bracketed):
-        raise UsageError(
-            f"{text!r} is not a valid address", hint="use HOST:PORT, such as 192.0.2.7:7340"
-        )
-    return host, int(port)
-
-
 def is_loopback(host: str) -> bool:
     """Whether *host* is a loopback address or the name `localhost`."""
     try:

@@ -90,25 +90,6 @@ def _is_hidden(key: CellKey) -> bool:
     return key[1].startswith(HIDDEN) or (key[0] == NS_CONFIG and key[1].startswith("kind:"))
 
 
-def worknode_view(
-    replica: Readable,
-    node: WorknodeId,
-    *,
-    registry: KindRegistry | None = None,
-    label: Label | None = None,
-) -> WorknodeView:
-    """
-    Return one item as the JSON document that the API shows.
-
-    Args:
-        replica: The replica to read.
-        node: Any item id. For an unknown item, the document has only the id.
-        registry: The kinds that define the fields; by default the replica's.
-        label: Maps an author's key to a name; by default the replica's member names.
-    """
-    return Views(replica, registry=registry, label=label).view(node)
-
-
 @define
 class Views:
     """

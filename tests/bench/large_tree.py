@@ -23,7 +23,7 @@ from mesh.core.inputs import Now
 from mesh.core.records import PutEntry, PutMeta
 from mesh.replica.replica import Replica
 from mesh.storage import SqliteStore
-from mesh.worknode.view import LazyView, Views, walk, worknode_view
+from mesh.worknode.view import LazyView, Views, walk
 from tests.bench.corpus import Disk, Writer, filled, tasks
 from tests.bench.measure import Curve, Results, Row, best, rss_bytes, timed
 from tests.mesh.replica.world import TODAY_MS, seed
@@ -82,7 +82,7 @@ def start(folder: Path) -> dict[str, float]:
         (replica,) = found
         assert replica.state_hash() == (folder / "state").read_bytes()
         node = next(n for n in replica.store.worknodes if replica.store.exists(n))
-        show = best(lambda: timed(lambda: worknode_view(replica, node))).wall_s
+        show = best(lambda: timed(lambda: Views(replica).view(node))).wall_s
         views, every = Views(replica), walk(replica.store, replica.store.root)
         listed = timed(lambda: [views.view(node) for _, node in every]).wall_s
         # The order of siblings is cached by now.

@@ -50,7 +50,6 @@ from mesh.node.clock import wall_ms
 from mesh.node.links import Links
 from mesh.node.node import Node, open_node
 from mesh.replica.write.writer import Submitted
-from mesh.transport.tcp import parse_address
 from tests.crash.homes import grant_join, signer_of, wait_until_member
 
 WRITERS = 4
@@ -222,7 +221,8 @@ async def storm(home: Path, number: int, seed: int, peer: str) -> None:
     ids = itertools.count(1)
     report("begin")
     report_sent_entries(signer_of(home).public)
-    options = {"listen": (), "mdns": False, "peers": [parse_address(peer)]}
+    host, port = peer.split(":")
+    options = {"listen": (), "mdns": False, "peers": [(host, int(port))]}
     async with open_node(home, **options) as node, trio.open_nursery() as nursery:
         await wait_until_member(node)
         nursery.start_soon(report_events, node)

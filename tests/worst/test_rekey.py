@@ -171,11 +171,10 @@ from capability.ids import root_worknode
 from mesh.core.inputs import LOCAL
 from mesh.core.writes import Increment, SetRegister
 from mesh.node.node import open_node
-from mesh.transport.tcp import parse_address
 from tests.worst.homes import write
 
 async def main():
-    peers = [parse_address(text) for text in sys.argv[2:] if text]
+    peers = [(host, int(port)) for host, port in (t.split(":") for t in sys.argv[2:] if t)]
     async with open_node(Path(sys.argv[1]), listen=(), mdns=False, peers=peers) as node:
         root = root_worknode(node.mesh_id)
         await write(node, "from the future")

@@ -73,8 +73,3 @@ def questions_of(context: Context, task_id: WorknodeId) -> list[Question]:
             for question in questions:
                 question["answer"] = question["answer"] or entry
     return questions
-
-
-def is_dialogue(comment: object) -> bool:
-    """Whether a task's comment, in its JSON form, is a question or an answer."""
-    return isinstance(comment, dict) and comment.get("type") in ("question", "answer")

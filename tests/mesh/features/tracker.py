@@ -11,7 +11,7 @@ from mesh.features.imports.batches import BATCH_WRITES_MAX
 from mesh.features.imports.plan import ImportPlan, plan_import
 from mesh.features.imports.records import read_lines
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.view import worknode_view
+from mesh.worknode.view import Views
 from tests.mesh.replica.world import Mesh, Node, new_mesh, node_of
 
 
@@ -62,8 +62,8 @@ def import_counts(plan: ImportPlan) -> tuple[int, int, int]:
 
 
 def fields(node: Node, plan: ImportPlan, source_id: str) -> dict[str, Any]:
-    return worknode_view(node.replica, plan.node(source_id))["fields"]
+    return Views(node.replica).view(plan.node(source_id))["fields"]
 
 
 def path_of(node: Node, plan: ImportPlan, source_id: str) -> str:
-    return worknode_view(node.replica, plan.node(source_id))["path"]
+    return Views(node.replica).view(plan.node(source_id))["path"]

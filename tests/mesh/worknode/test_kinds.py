@@ -14,7 +14,7 @@ from mesh.core.writes import SetRegister
 from mesh.worknode.kinds import BUILT_IN_KINDS, COMMON, TASK_STATUSES, KindRegistry
 from mesh.worknode.schema import Field, Kind, SchemaError
 from mesh.worknode.text import from_json
-from mesh.worknode.view import worknode_view
+from mesh.worknode.view import Views
 from tests.mesh.replica.world import new_mesh, node_of
 
 NAMES = [
@@ -89,7 +89,7 @@ def test_a_registered_kind_joins_the_shipped_ones() -> None:
     assert registered.version == 2
     assert registered.field("portions") == recipe.fields[0]
     assert registered.field("labels") is not None
-    assert worknode_view(node.replica, store.root)["fields"] == {}
+    assert Views(node.replica).view(store.root)["fields"] == {}
 
 
 def test_only_a_higher_version_replaces_a_shipped_kind() -> None:

@@ -23,7 +23,7 @@ from mesh.core.writes import (
 from mesh.worknode import names
 from mesh.worknode.names import path_of, safe_name, title_of
 from mesh.worknode.text import id_text
-from mesh.worknode.view import Views, walk, worknode_view
+from mesh.worknode.view import Views, walk
 from tests.mesh.replica.world import Node, admit, new_mesh, node_of, seed
 
 KEYS = {
@@ -59,7 +59,7 @@ def create_item(node: Node, title: str, *, under: bytes | None = None, kind: str
 
 def test_the_root_is_the_mesh_itself() -> None:
     node = a_node()
-    view = worknode_view(node.replica, node.replica.store.root)
+    view = Views(node.replica).view(node.replica.store.root)
     assert set(view) == KEYS
     assert (view["kind"], view["title"], view["path"]) == ("container", "acme", "/acme")
     assert (view["parent"], view["status"], view["children"]) == (None, None, 0)
@@ -79,7 +79,7 @@ def test_a_task_shows_the_documented_keys_as_json() -> None:
         AddToSet(task, NS_PLAIN, "labels", "a"),
         Increment(task, NS_WORK, "retry_count", 2),
     )
-    view = worknode_view(node.replica, task)
+    view = Views(node.replica).view(task)
     assert set(view) == KEYS
     assert view["id"] == id_text(task) and len(view["id"]) == 26
     assert view["id"].startswith(view["short"]) and len(view["short"]) == 8
@@ -103,7 +103,7 @@ def test_a_task_shows_the_documented_keys_as_json() -> None:
 def test_by_gives_the_name_of_a_member() -> None:
     node = a_node()
     task = create_item(node, "x")
-    view = worknode_view(node.replica, task, label=lambda author: "ana")
+    view = Views(node.replica, label=lambda author: "ana").view(task)
     assert view["created"]["by"] == f"ana ({node.signer.public.hex()[:8]})"
 
 
@@ -118,14 +118,14 @@ def test_pending_rows_overlay_the_sealed_state() -> None:
         Append(task, NS_COMMENT, "comments", (1, ("text", "hm"))),
         level=LOCAL,
     )
-    view = worknode_view(node.replica, task)
+    view = Views(node.replica).view(task)
     assert view["fields"]["progress"] == 40
     assert view["fields"]["retry_count"] == 3
     assert [c["text"] for c in view["fields"]["comments"]] == ["hm"]
     assert view["fields"]["comments"][0]["author"] == node.signer.public.hex()[:8]
     assert view["updated"]["at"] > view["created"]["at"]
     node.run(node.replica.seal_pending(node.now))
-    sealed = worknode_view(node.replica, task)
+    sealed = Views(node.replica).view(task)
     assert sealed["fields"] == view["fields"]
 
 
@@ -139,7 +139,7 @@ def test_concurrent_values_of_a_multi_value_field_all_show() -> None:
     first.write(SetMulti(task, NS_PLAIN, "name", "a"))
     second.write(SetMulti(task, NS_PLAIN, "name", "b"))
     first.receive(second.log()[-1:])
-    assert worknode_view(first.replica, task)["fields"]["name"] == ["a", "b"]
+    assert Views(first.replica).view(task)["fields"]["name"] == ["a", "b"]
 
 
 def test_unset_registers_and_emptied_sets_do_not_show() -> None:
@@ -149,7 +149,7 @@ def test_unset_registers_and_emptied_sets_do_not_show() -> None:
     node.write(
         SetRegister(task, NS_PLAIN, "due", None), RemoveFromSet(task, NS_PLAIN, "labels", "a")
     )
-    assert worknode_view(node.replica, task)["fields"] == {"title": "x"}
+    assert Views(node.replica).view(task)["fields"] == {"title": "x"}
 
 
 def test_two_cells_of_one_name_show_beside_each_other() -> None:
@@ -159,7 +159,7 @@ def test_two_cells_of_one_name_show_beside_each_other() -> None:
         SetRegister(task, NS_PLAIN, "status", "mine"),
         SetRegister(task, NS_WORK, "status", "completed"),
     )
-    view = worknode_view(node.replica, task)
+    view = Views(node.replica).view(task)
     assert view["status"] == view["fields"]["status"] == "completed"
     assert view["fields"]["plain:register:status"] == "mine"
 
@@ -168,7 +168,7 @@ def test_interface_fields_are_hidden() -> None:
     node = a_node()
     task = create_item(node, "x")
     node.write(SetRegister(task, NS_PLAIN, "_import", 1))
-    assert set(worknode_view(node.replica, task)["fields"]) == {"title"}
+    assert set(Views(node.replica).view(task)["fields"]) == {"title"}
 
 
 def test_a_record_appended_twice_with_its_own_time_shows_once() -> None:
@@ -176,7 +176,7 @@ def test_a_record_appended_twice_with_its_own_time_shows_once() -> None:
     task = create_item(node, "x")
     comment = (1, ("at", (4, 0)), ("author", "ana"), ("text", "hi"))
     node.write(*[Append(task, NS_COMMENT, "comments", comment)] * 2)
-    assert worknode_view(node.replica, task)["fields"]["comments"] == [
+    assert Views(node.replica).view(task)["fields"]["comments"] == [
         {"at": "1970-01-01T00:00:00.000Z", "author": "ana", "text": "hi"}
     ]
 
@@ -221,9 +221,9 @@ def test_archived_items_are_listed_under_the_trash() -> None:
     project = create_item(node, "p", kind="project")
     task = create_item(node, "t", under=project)
     node.write(Move(project, TRASH))
-    view = worknode_view(node.replica, task)
+    view = Views(node.replica).view(task)
     assert (view["archived"], view["path"]) == (True, "/.trash/p/t")
-    assert worknode_view(node.replica, project)["parent"] is None
+    assert Views(node.replica).view(project)["parent"] is None
     assert titles(node) == []
     assert titles(node, TRASH) == ["p", "t"]
 
@@ -244,15 +244,15 @@ def test_path_restarts_at_the_depth_limit(monkeypatch: pytest.MonkeyPatch) -> No
         views = Views(node.replica)
     assert [path_of(node.replica, at) for at in chain] == expected
     node.write(Move(chain[0], TRASH))
-    shown = [worknode_view(node.replica, at) for at in chain]
+    shown = [Views(node.replica).view(at) for at in chain]
     assert [view["path"] for view in shown] == ["/.trash/1", "/.trash/1/2", *expected[2:]]
     assert all(view["archived"] for view in shown)
-    assert worknode_view(node.replica, TRASH)["archived"] is False
+    assert Views(node.replica).view(TRASH)["archived"] is False
 
 
 def test_unknown_worknode_has_an_empty_view() -> None:
     node = a_node()
-    view = worknode_view(node.replica, bytes(16))
+    view = Views(node.replica).view(bytes(16))
     assert set(view) == KEYS
     assert (view["kind"], view["fields"], view["created"]["at"]) == ("", {}, None)
 

@@ -10,7 +10,7 @@ import pytest
 from mesh.features.imports import records
 from mesh.features.imports.hierarchy import DEPTH_MAX
 from mesh.worknode.text import id_text
-from mesh.worknode.view import walk, worknode_view
+from mesh.worknode.view import Views, walk
 from tests.mesh.features.tracker import (
     a_node,
     child,
@@ -49,7 +49,7 @@ def test_issue_is_imported_with_all_its_fields() -> None:
         ),
     )
     assert import_counts(plan) == (1, 0, 0)
-    view = worknode_view(node.replica, plan.node("bd-1"))
+    view = Views(node.replica).view(plan.node("bd-1"))
     assert (view["kind"], view["title"], view["status"]) == ("task", "Fix it", "pending")
     assert view["path"] == "/acme/beads import/Fix it"
     assert view["fields"] == {
@@ -70,7 +70,7 @@ def test_issue_is_imported_with_all_its_fields() -> None:
         "type": "bug",
         "updated_at": "2025-01-02T00:00:00.000Z",
     }
-    root = worknode_view(node.replica, plan.report.root)
+    root = Views(node.replica).view(plan.report.root)
     assert (root["kind"], root["title"]) == ("folder", "beads import")
 
 

@@ -16,7 +16,7 @@ from mesh.features.imports.claude_flow import StoreContents, read_all
 from mesh.features.imports.items import Item, pack, unpack
 from mesh.features.imports.plan import ImportPlan, Source, plan_import
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.view import worknode_view
+from mesh.worknode.view import Views
 from tests.mesh.features.tracker import a_node, import_counts
 from tests.mesh.replica.world import Node
 
@@ -145,7 +145,7 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
         ]
         plan = import_items(node, contents.items)
         task = "lamp/.hive-mind/hive.db/tasks/s1/t1"
-        view = worknode_view(node.replica, plan.node(task))
+        view = Views(node.replica).view(plan.node(task))
         assert view["path"].endswith("/Light/Draw")
         assert (view["status"], view["priority"]) == ("in_progress", 0)
         assert view["fields"]["assignees"] == ["w1"]
@@ -154,10 +154,10 @@ def test_live_project_is_imported_completely_and_unmodified(tmp_path: Path) -> N
         assert list(row) == sorted(
             ["id", "swarm_id", "agent_id", "description", "status", "priority", "result", "extra"]
         )
-        lost = worknode_view(node.replica, plan.node("lamp/.hive-mind/hive.db/tasks/s1/t2"))
+        lost = Views(node.replica).view(plan.node("lamp/.hive-mind/hive.db/tasks/s1/t2"))
         assert (lost["status"], lost["priority"]) == ("pending", 3)
         assert lost["fields"]["labels"] == ["in_progress"]
-        logs = worknode_view(node.replica, plan.node("lamp/.hive-mind/hive.db"))
+        logs = Views(node.replica).view(plan.node("lamp/.hive-mind/hive.db"))
         assert [comment["legacy"]["id"] for comment in logs["fields"]["comments"]] == [1, 2]
         # The single file is the same source as the whole project, so only changes are written.
         database.execute("UPDATE tasks SET status = 'completed', result = 'red' WHERE id = 't2'")
