@@ -45,7 +45,7 @@ CLOCK_SET_MS_MIN: Final = 1_000
 
 @define
 class LinkState:
-    """The state of one peer connection. `hello` is None until the peer proves its membership."""
+    """The state of one link. `hello` is None until the peer proves its membership."""
 
     peer: NodeKey
     outbound: bool
@@ -63,13 +63,13 @@ class LinkState:
 
     @classmethod
     def opened(cls, item: LinkOpened, now: Now) -> LinkState:
-        """Return the initial state of a newly opened peer connection."""
+        """Return the initial state of a newly opened link."""
         state = cls(item.peer, item.outbound, item.address, item.handshake_hash)
         state.heard_ms, state.own_epoch_ms = now.mono_ms, now.wall_ms - now.mono_ms
         return state
 
     def on_hello(self, hello: Hello, now: Now) -> list[Effect]:
-        """Record the peer's accepted handshake message, and check its clock for skew."""
+        """Record the peer's accepted hello."""
         self.hello = hello
         return self.on_clock(hello.wall_ms, now)
 
@@ -102,7 +102,7 @@ class LinkState:
 def with_activity(
     links: Mapping[int, LinkState], heard_ms: Mapping[int, int]
 ) -> dict[int, LinkState]:
-    """Return the peer connections with last-activity times updated to include keepalives."""
+    """Return the links with last-activity times updated to include keepalives."""
     return {
         link: evolve(state, heard_ms=max(state.heard_ms, heard_ms.get(link, 0)))
         for link, state in links.items()
@@ -181,7 +181,7 @@ def status_of(
 
 
 def _bootstrap_status(replica: Replica) -> dict[str, object]:
-    """Report how many log entries copied at join are unverified, and who is still sending them."""
+    """Report how many entries copied at join are unverified, and who is still sending them."""
     entries = replica.entry_store
     marker = entries.reader.meta(META_BACKFILL) if entries.is_behind else None
     return {"lent": entries.unverified_n, "lent_by": (marker or b"")[:PUBLIC_BYTES].hex()}
@@ -237,13 +237,7 @@ def _median(values: list[int]) -> int | None:
 
 
 def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
-    """
-    Describe, for the status report, a log whose author signed two entries at one position.
-
-    The result gives that position, and how many entries are invalid from there on.
-
-    Cost: O(entries after the fork).
-    """
+    """Describe a fork: author, lane, seq and invalid entries. Cost: O(entries after it)."""
     log, table = replica.entry_store.ledger.lane(author, lane), replica.table
     assert log is not None and log.fork_seq is not None, "a lane that has forked"
     numbers = (table.number[entry_id] for _, entry_id in log.stored_from(log.fork_seq))

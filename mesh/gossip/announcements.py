@@ -163,7 +163,7 @@ class MissingEntries:
         rank: Callable[[int], tuple[bool, int]],
     ) -> tuple[list[GraftRequest], list[int]]:
         """
-        Choose the peers to ask for announced log entries that are overdue.
+        Choose the peers to ask for announced entries that are overdue.
 
         Args:
             now_ms: The monotonic time.

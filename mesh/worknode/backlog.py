@@ -208,8 +208,8 @@ class Backlog:
         """
         Yield the tasks that can be started now, the most urgent first.
 
-        *regions* restricts them to tasks with one of these location labels, and *under* to a
-        subtree. Exhaust or drop the iterator before the next query.
+        *regions* restricts them to tasks of these regions, and *under* to a subtree. Exhaust or
+        drop the iterator before the next query.
         """
         self._advance(now_ms)
         full = self.full()

@@ -111,7 +111,7 @@ def prefixed(store: Store, prefix: str) -> list[WorknodeId]:
 
 def title_of(replica: Readable, node: WorknodeId, reader: FieldReader | None = None) -> str:
     """
-    Return a tree item's title; empty if it has none. An untitled root has the mesh's name.
+    Return an item's title; empty if it has none. An untitled root has the mesh's name.
 
     Secrets are redacted here, since they cannot be recognized once it is shortened or escaped.
     """
