@@ -16,7 +16,7 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # The same examples on every machine and in every run, because a flaky test alerts the wrong person.
 # No deadline either: it would measure the machine, and pytest's timeout still applies.
 settings.register_profile(
-    "default", max_examples=50, derandomize=True, deadline=None, print_blob=True
+    "default", max_examples=100, derandomize=True, deadline=None, print_blob=True
 )
 # New examples on every run: `make slow`. `pytest_configure` sets their number.
 settings.register_profile(
@@ -50,7 +50,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     # Worker processes inherit the variable, so all use the same seed.
     os.environ.setdefault("MESH_SIM_SEED", str(random.SystemRandom().randrange(1 << 32)))
-    examples = max(50, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))
+    examples = max(100, round(EXAMPLES_PER_MINUTE * config.getoption("minutes")))
     settings.register_profile("slow", settings.get_profile("slow"), max_examples=examples)
 
 

@@ -21,7 +21,7 @@ from tests.capability.oracle import Result, evaluate
 from tests.tiers import tiered
 
 #: Histories are the most expensive examples, so they follow the Hypothesis profile.
-FEW = settings().max_examples < 50
+FEW = settings().max_examples < 100
 SEEDS = range(24 if FEW else 120)
 ORDERS = 3
 MOMENTS = 3
