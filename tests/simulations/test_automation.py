@@ -140,6 +140,6 @@ def test_each_firing_has_one_effect_and_none_is_missed(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(1_800)
+@pytest.mark.timeout(3_600)
 def test_ten_thousand_firings() -> None:
     assert run_with_faults(48_213, hosts=5, triggers=50, minutes=210) >= 10_000

@@ -19,7 +19,7 @@ from simulations.run import recover
 from simulations.strike import draw_schedule
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World
-from tests.tiers import Campaign, tiered
+from tests.tiers import Campaign
 
 FAULTS = (
     "halves",
@@ -89,7 +89,8 @@ def inject_faults(world: World, seed: int, *, for_s: int, faults: Sequence[str] 
     recover(world)
 
 
-@pytest.mark.parametrize("seed", tiered(range(2), quick=0, full=1))
+@pytest.mark.full
+@pytest.mark.parametrize("seed", range(2))
 def test_exclusive_task_never_has_two_holders(seed: int) -> None:
     agents = run_with_faults(seed, hosts=5, tasks=3, minutes=3)
     assert agents.acquired > 20 and agents.handovers > 2

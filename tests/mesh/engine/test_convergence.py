@@ -15,7 +15,7 @@ from tests.mesh.swarm.world import World
 from tests.tiers import tiered
 
 
-@pytest.mark.parametrize("seed", tiered(range(30), quick=5, full=10))
+@pytest.mark.parametrize("seed", tiered(range(30), quick=5))
 def test_random_histories_converge_and_lose_nothing(seed: int) -> None:
     story = Scenario(seed, 2 + seed % 4, TOPOLOGIES[seed % 3])
     for _ in range(60):
