@@ -10,8 +10,14 @@ from mesh.core.addresses import is_private, ssh_hosts_in
 NAT_REMEDY: Final = (
     "use a VPN, or give both machines an SSH host that they can reach: --relay ssh://USER@HOST"
 )
-#: The errors of an address that nothing answers, unlike a refusal or a failed handshake.
-_SILENCE: Final = ("no answer", "No route to host", "Network is unreachable", "timed out")
+#: The errors of an address at which no node answers, unlike those of a failed handshake.
+_SILENCE: Final = (
+    "no answer",
+    "No route to host",
+    "unreachable",
+    "timed out",
+    "Connection refused",
+)
 
 
 def ticket_warnings(status: dict[str, Any]) -> Iterator[str]:
@@ -44,8 +50,9 @@ def why_unreachable(status: dict[str, Any]) -> tuple[str, str] | None:
         return None
     dials = status.get("dials") or ()
     addresses = [dial["address"] for dial in dials]
+    named = {tunnel["name"].lower() for tunnel in status.get("tunnels") or ()}
     hosts = ssh_hosts_in(addresses)
-    if hosts and not status.get("tunnels"):
+    if hosts and not any(host.name.lower() in named for host in hosts):
         return (
             f"a member is behind the SSH host {hosts[0]}, which you have not named",
             f"if you trust that host: mesh down, then mesh up --relay {hosts[0]}",

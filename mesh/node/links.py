@@ -130,7 +130,8 @@ class Links:
         async def dial() -> None:
             for address in addresses:
                 opened = None
-                with contextlib.suppress(*DIAL_ERRORS):
+                # As in `_dial`, nothing that a dialled address does may end the node.
+                with contextlib.suppress(Exception):
                     opened = await self._try_dial(address, node, routes or self.routes)
                 if opened is not None:
                     await self._serve(*opened, outbound=True, address=address)

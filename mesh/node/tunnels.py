@@ -38,7 +38,12 @@ def with_relays(direct: Sequence[Address], routes: Routes, node_key: bytes) -> t
 def tunnel_rows(routes: Routes) -> list[dict[str, object]]:
     """Describe each SSH login for the node's status."""
     return [
-        {"host": str(login.host), "port": login.port, "problem": login.problem or None}
+        {
+            "host": str(login.host),
+            "name": login.public.name,
+            "port": login.port,
+            "problem": login.problem or None,
+        }
         for login in routes.logins
     ]
 
@@ -57,6 +62,15 @@ class Tunnels:
             login.on_change = partial(self._changed, login)
         for login in links.routes.relays:
             login.listen(relay_port(links.keys.node_key), partial(self._accept, login))
+        try:
+            await self._prefer_direct()
+        finally:
+            # The logins outlast the node by a moment.
+            for login in links.routes.logins:
+                login.on_change = lambda: None
+
+    async def _prefer_direct(self) -> None:
+        links = self.links
         while True:
             await links.tunnel_opened.wait()
             # Let the peer's hello arrive, which has its current addresses.

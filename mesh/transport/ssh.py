@@ -155,7 +155,14 @@ class Login:
         options = [word for option in _OPTIONS for word in ("-o", option)]
         words = ["ssh", "-N", "-T", "-S", str(control), *options, *self._destination()]
         try:
-            guarded = ["/bin/sh", "-c", _UNTIL_EOF, "sh", *words]
+            # A jump host's `ssh` does not inherit BatchMode, and would open a password dialog.
+            guarded = [
+                "/bin/sh",
+                "-c",
+                f"export SSH_ASKPASS_REQUIRE=never; {_UNTIL_EOF}",
+                "sh",
+                *words,
+            ]
             async with await Program.start(self._nursery, guarded) as master:
                 with trio.move_on_after(LOGIN_S_MAX):
                     while not (control.exists() or master.ended.is_set()):  # noqa: ASYNC110

@@ -100,12 +100,12 @@ class SshServer:
     def was_called_by(self, client: Host) -> bool:
         return (self.folder / client.name / "calls").exists()
 
-    def start(self) -> None:
+    def start(self, *options: str) -> None:
         log = self.folder / "log"
         log.write_text("")
         # `ip netns exec` gives it a mount namespace, so this /run is its own.
         script = 'mount -t tmpfs none /run && mkdir -m 755 /run/sshd && exec "$@"'
-        words = (SSHD, "-D", "-f", self.folder / "sshd_config", "-E", log)
+        words = (SSHD, "-D", "-f", self.folder / "sshd_config", "-E", log, *options)
         self._process = subprocess.Popen([*self.host.prefix, "sh", "-c", script, "sh", *words])
         wait_until(
             "sshd", lambda: "listening" in log.read_text(), within_s=30, on_failure=log.read_text

@@ -176,3 +176,36 @@ def test_member_with_only_port_22_open(internet):
     ben.mesh("join", tickets[1], "--name", "ben", "--peer", relay)
     syncs(anna, ben)
     assert (route(anna, "server"), route(ben, "server")) == ("ssh://bastion", relay)
+
+
+@pytest.mark.slow
+def test_each_obstacle_is_named(internet):
+    server, anna, ben, _ = internet
+    relay = f"ssh://{server.host.address}"
+    anna.mesh("init", "--name", "acme", "--node-name", "anna")
+    anna.up()
+    invited = anna._run("invite")
+    assert "only private addresses" in invited.stderr
+    error = ben.attempt("join", invited.stdout, "--timeout", "5").error
+    assert "behind NAT" in error["message"] and "--relay" in error["hint"]
+    assert "behind NAT" in ben.attempt("doctor").out
+
+    def problem(host=relay):
+        anna.down()
+        return anna.attempt("up", "--relay", host).err
+
+    assert "Permission denied" in problem(f"ssh://nobody-here@{server.host.address}")
+    assert "Connection refused" in problem(f"{relay}:23")
+    config = server.folder / "anna" / "config"
+    config.write_text("HostKeyAlias stranger\n")
+    assert "Host key verification failed" in problem()
+    # A jump host's `ssh` is not the wrapper, and gets only the configuration file.
+    config.write_text(
+        f"IdentityFile {server.folder}/user\nUserKnownHostsFile {server.folder}/known\n"
+        f"HostName {server.host.address}\nHost inner\nProxyJump outer\n"
+    )
+    assert not problem("ssh://inner")
+    server.stop()
+    server.start("-o", "AllowTcpForwarding=no")
+    assert "forbids forwarding" in problem()
+    assert anna.attempt("doctor").code == 1
