@@ -370,7 +370,7 @@ class Bridge:
     async def _deliver(self, view: Worknode, outcome: Outcome) -> None:
         """Finish a task as an agent in the project's folder would."""
         if self._states[view.id] != "reserved_by_claim":
-            await self.mesh.ask("claim", node=view.id, person=True)
+            await self._claim(view)
         path = self.source.path.absolute()
         # Claude Flow's agents work in the user's checkout, whose commits must never be landed.
         folder = None if view.get("target") else str(path if path.is_dir() else path.parent)
@@ -378,6 +378,15 @@ class Bridge:
             await self.mesh.ask("done", node=view.id, result=outcome.text or None, folder=folder)
         except PlanViolation as error:
             await self.mesh.fail(view, reason=error.message)
+
+    async def _claim(self, view: Worknode) -> None:
+        # Only an assignee may claim a task that is marked as started, here by Claude Flow's agent.
+        is_assigned = bool(view.fields.get("assignees"))
+        if is_assigned:
+            await self.mesh.ask("update", node=view.id, assignee=["me"])
+        await self.mesh.ask("claim", node=view.id, person=True)
+        if is_assigned:
+            await self.mesh.ask("update", node=view.id, remove_assignee=["me"])
 
     async def _retake(self, task: Task) -> None:
         if await to_thread.run_sync(task.store.retake, task.row):

@@ -401,3 +401,15 @@ async def test_the_table_with_task_id_and_claimed_by_is_shared(tmp_path: Path) -
                 ("T1", "Cut stone", "completed", "mesh", 5, "blocks"),
                 (f"mesh-{new.id}", "Carry", "pending", None, 10, None),
             ]
+
+
+async def test_a_gated_task_that_an_agent_was_seen_running_is_delivered(tmp_path: Path) -> None:
+    async with bridge_setup(tmp_path, 1) as setup:
+        await setup.mesh.ask("gate_add", name="tests", run="true")
+        setup.write("UPDATE tasks SET status = 'in_progress', agent_id = 'w'")
+        await setup.step()
+        setup.write("UPDATE tasks SET status = 'completed', result = 'theirs'")
+        await setup.step()
+        await setup.step()
+        assert [item["result"] for item in await setup.mesh.ask("review")] == ["theirs"]
+        assert setup.messages == [] and list(setup.rows()) == ["row-0"]
