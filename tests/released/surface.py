@@ -98,6 +98,8 @@ def _schema(properties, required):
             f"{name}:{type_name}" for type_name in ([types] if isinstance(types, str) else types)
         )
         yield from (f"{name}={value}" for value in schema.get("enum", ()))
+        for alternative in schema.get("anyOf", ()):
+            yield from _schema({name: alternative}, ())
 
 
 def _routes():
