@@ -21,10 +21,7 @@ _REVOKE: Final = Operation(
             required=True,
             place="AGENT|NODE|TICKET",
             bytes_max=32 * 1024,
-            help=(
-                "What to revoke: a node's name or id prefix, an agent's name, or an invitation "
-                "ticket."
-            ),
+            help="What to revoke: a node's name or id prefix, an agent's name, or a ticket.",
         ),
         Argument(
             "since",
@@ -216,8 +213,7 @@ _ROLE: Final = Operation(
     ),
     effect="write",
     help="Create a role or change its permissions.",
-    text="Applies to future invitations and grants in the whole mesh. Existing grants are "
-    "unchanged.",
+    text="Applies to future tickets and grants in the whole mesh. Existing grants are unchanged.",
     answer=_ROLE_ANSWER,
     needs="ADMIN",
     errors=((2, "no such permission, or `read` is missing"), (6, "permission denied")),
@@ -245,7 +241,7 @@ _APPROVE: Final = Operation(
             "role",
             default="member",
             bytes_max=_LABEL_BYTES_MAX,
-            help="The role (set of permissions) of the new machine; see `mesh roles`.",
+            help="The role of the new machine; see `mesh roles`.",
         ),
         Argument(
             "under",
@@ -323,7 +319,7 @@ _RESTRICT: Final = Operation(
             "role",
             required=True,
             bytes_max=_LABEL_BYTES_MAX,
-            help=("The role (set of permissions) that the agent is limited to; see `mesh roles`."),
+            help=("The role that the agent is limited to; see `mesh roles`."),
         ),
     ),
     effect="write",
@@ -354,8 +350,8 @@ _AUDIT: Final = Operation(
             "export",
             value="FILE",
             help=(
-                "Also save the signed log entries, and the permission grants that "
-                "authorize them, to a new file."
+                "Also save the signed log entries, and the grants that authorize them, to a new "
+                "file."
             ),
         ),
     ),

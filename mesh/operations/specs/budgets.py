@@ -15,7 +15,7 @@ _ITEM: Final = Argument(
     "node",
     required=True,
     place="ITEM",
-    help=("The project, task group or task that the budget covers, with everything below it."),
+    help=("The project, swarm or task that the budget covers, with everything below it."),
 )
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")

@@ -18,7 +18,7 @@ _INVITE: Final = Operation(
             "role",
             default="member",
             bytes_max=64,
-            help="The role (set of permissions) of the invited machine; see `mesh roles`.",
+            help="The role of the invited machine; see `mesh roles`.",
         ),
         Argument(
             "under",
@@ -32,7 +32,7 @@ _INVITE: Final = Operation(
             "ttl",
             default="1h",
             bytes_max=64,
-            help="How long the invitation ticket is valid: 30m, 2d.",
+            help="How long the ticket is valid: 30m, 2d.",
         ),
         Argument(
             "uses",
@@ -40,13 +40,13 @@ _INVITE: Final = Operation(
             default=1,
             least=1,
             most=1_000,
-            help="The number of invitation tickets to print; each admits one machine.",
+            help="The number of tickets to print; each admits one machine.",
         ),
         Argument(
             "no_address",
             "flag",
             default=False,
-            help="Leave this node's network addresses out of the invitation ticket.",
+            help="Leave this node's network addresses out of the ticket.",
         ),
         Argument(
             "ephemeral",
@@ -59,7 +59,7 @@ _INVITE: Final = Operation(
     ),
     effect="write",
     has_custom_command=True,
-    help="Print an invitation ticket that lets another machine join.",
+    help="Print a ticket that lets another machine join.",
     text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
     "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
     "other machine.",
@@ -150,7 +150,7 @@ FAMILY: Final = Family(
                 Argument("no_files", "flag", default=False, help="Omit attached files."),
             ),
             has_custom_command=True,
-            help="Back up this node's data directory to a new file and verify it.",
+            help="Back up this node's home to a new file and verify it.",
             text="The node keeps running. The backup contains the node's secret key, so protect "
             "it like the home itself. `mesh restore` restores it.",
             answer="`file, bytes, entries, files`",

@@ -11,14 +11,9 @@ _DENIED: Final = (6, "permission denied")
 _ON: Final = Argument(
     "on",
     value="ITEM",
-    help=(
-        "The subtree whose tasks must pass the gate (a check before completion). "
-        "Default: all tasks."
-    ),
+    help="The subtree whose tasks must pass the gate. Default: all tasks.",
 )
-_NAME: Final = Argument(
-    "name", required=True, place="NAME", help="The name of the gate (a check that tasks must pass)."
-)
+_NAME: Final = Argument("name", required=True, place="NAME", help="The name of the gate.")
 _GATE: Final = "`name, of` and the gate's requirements"
 
 FAMILY: Final = Family(
@@ -75,10 +70,7 @@ FAMILY: Final = Family(
                 Argument(
                     "where",
                     value="CONDITION",
-                    help=(
-                        "Require this check (gate) before completion only of tasks that match "
-                        "this condition."
-                    ),
+                    help="Apply the gate only to tasks that match this condition.",
                 ),
                 _ON,
             ),
@@ -91,15 +83,9 @@ FAMILY: Final = Family(
         Operation(
             "gate_list",
             "mesh.features.policy.gates:list_",
-            (
-                _ON._replace(
-                    help=(
-                        "List the required checks (gates) that apply in this subtree. Default: all."
-                    )
-                ),
-            ),
+            (_ON._replace(help=("List the gates that apply in this subtree. Default: all.")),),
             effect="read",
-            help="List the gates (required checks), and the tasks completed without passing them.",
+            help="List the gates, and the tasks completed without passing them.",
             answer="`gates`, a list of " + _GATE + "; `unattested`, a list of `id, short, title`",
             errors=(_MISSING,),
         ),
@@ -108,7 +94,7 @@ FAMILY: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON),
             effect="write",
-            help="Remove a gate (required check), so that tasks no longer have to pass it.",
+            help="Remove a gate, so that tasks no longer have to pass it.",
             answer="the removed gate",
             needs="PLAN",
             errors=((3, "no such gate"), _DENIED),
@@ -134,7 +120,7 @@ FAMILY: Final = Family(
             ),
             acts=True,
             effect="read",
-            help="Run a task's gates (required checks) in the current folder.",
+            help="Run a task's gates in the current folder.",
             text=(
                 "If the task's work was submitted with `mesh done`, this checks its commit and "
                 "records the outcome: the task is accepted, or sent back with the findings. "
@@ -152,8 +138,8 @@ FAMILY: Final = Family(
                     "node",
                     required=True,
                     help=(
-                        "The verification task, which was created to run the required checks on "
-                        "another task's work."
+                        "The verification task, which was created to run the gates on another "
+                        "task's work."
                     ),
                 ),
                 Argument(
@@ -161,8 +147,8 @@ FAMILY: Final = Family(
                     "texts",
                     default=(),
                     help=(
-                        "The problems that the required checks found in a task's submitted work. "
-                        "Omit this if it passed."
+                        "The problems that the gates found in a task's delivery. Omit this if it "
+                        "passed."
                     ),
                 ),
                 Argument(
@@ -171,16 +157,13 @@ FAMILY: Final = Family(
                 Argument(
                     "commit",
                     bytes_max=64,
-                    help=(
-                        "The git commit of the task's submitted work on which the required checks "
-                        "were run."
-                    ),
+                    help="The delivery's git commit on which the gates were run.",
                 ),
             ),
             acts=True,
             effect="write",
             is_command=False,
-            help="Record whether a task's submitted work passed its required checks.",
+            help="Record whether a task's delivery passed its gates.",
             answer="the task that was checked",
             needs="APPROVE and CLAIM",
             errors=(_MISSING, (5, "the task is not a check"), _DENIED),

@@ -16,7 +16,7 @@ FAMILY: Final = Family(
             "kind_list",
             "mesh.features.tree.kinds:kind_list",
             effect="read",
-            help="List the kinds (types) of items and their fields.",
+            help="List the kinds of items and their fields.",
             text="`fields` omits the fields that all kinds share.",
             answer=f"a list of {_ANSWER}",
             may="read",
@@ -25,9 +25,7 @@ FAMILY: Final = Family(
             "kind_add",
             "mesh.features.tree.kinds:kind_add",
             (
-                Argument(
-                    "name", required=True, place="NAME", help="The name of the item type (kind)."
-                ),
+                Argument("name", required=True, place="NAME", help="The name of the kind."),
                 Argument(
                     "fields",
                     "texts",
@@ -55,12 +53,12 @@ FAMILY: Final = Family(
                 Argument("about", value="TEXT", help="A short description."),
             ),
             effect="write",
-            help="Define a kind (type) of item, or extend an existing one.",
+            help="Define a kind of item, or extend an existing one.",
             text="Existing definitions are kept. Built-in kinds cannot be changed.",
             answer=_ANSWER,
             needs="ADMIN",
             errors=((4, "a built-in kind has that name"), (6, "permission denied")),
         ),
     ),
-    groups=(("kind", "List or add kinds (types) of items."),),
+    groups=(("kind", "List or add kinds of items."),),
 )

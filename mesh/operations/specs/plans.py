@@ -12,10 +12,7 @@ _SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max, auto`"
 _ON: Final = Argument(
     "on",
     value="ITEM",
-    help=(
-        "The subtree whose tasks the plan (rules for which files they may change) "
-        "applies to. Default: all tasks."
-    ),
+    help="The subtree whose tasks the plan applies to. Default: all tasks.",
 )
 
 FAMILY: Final = Family(
@@ -29,7 +26,7 @@ FAMILY: Final = Family(
                 Argument(
                     "title",
                     place="TITLE",
-                    help="A title for this set of file restrictions (the plan).",
+                    help="The plan's title.",
                 ),
                 Argument(
                     "phase",
@@ -70,9 +67,8 @@ FAMILY: Final = Family(
                     "flag",
                     default=False,
                     help=(
-                        "Advance to the next --phase (a part of the work, such as design or "
-                        "build, with its own allowed files) when all tasks labelled with the "
-                        "current one are finished."
+                        "Advance to the next --phase when all tasks labelled with the current one "
+                        "are finished."
                     ),
                 ),
                 _ON,
@@ -87,19 +83,9 @@ FAMILY: Final = Family(
         Operation(
             "plan_show",
             "mesh.features.policy.plans:show",
-            (
-                _ON._replace(
-                    help=(
-                        "Show the file restrictions (plans) that apply to this item. Default: the "
-                        "root."
-                    )
-                ),
-            ),
+            (_ON._replace(help=("Show the plans that apply to this item. Default: the root.")),),
             effect="read",
-            help=(
-                "Show the plans (rules for which files tasks may change) of an item and "
-                "its ancestors, nearest first."
-            ),
+            help="Show the plans of an item and its ancestors, nearest first.",
             answer=f"a list of {_SHOWN}",
             errors=(_MISSING,),
         ),
@@ -141,8 +127,8 @@ FAMILY: Final = Family(
                 ),
                 _ON._replace(
                     help=(
-                        "The task whose file restrictions to check against. Default: the tasks "
-                        "that you have claimed."
+                        "The task whose plans to check against. Default: the tasks that you have "
+                        "claimed."
                     )
                 ),
                 Argument(
@@ -154,9 +140,7 @@ FAMILY: Final = Family(
             ),
             effect="write",
             acts=True,
-            help=(
-                "Check whether your task's file restrictions (its plan) let you change these files."
-            ),
+            help="Check whether your task's plan lets you change these files.",
             text="A violation is reported to the planner, as it is by the coding agent and git "
             "hooks.",
             answer="a list of `path, file`; `file` is the path within the repository",

@@ -9,7 +9,7 @@ from mesh.operations.spec import Argument, Family, Operation
 _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ITEM: Final = Argument(
-    "node", required=True, place="ITEM", help="The project, task group or task; / for everything."
+    "node", required=True, place="ITEM", help="The project, swarm or task; / for everything."
 )
 
 FAMILY: Final = Family(

@@ -51,10 +51,7 @@ _CHECKS: Final = Argument(
     "checks",
     "flag",
     default=False,
-    help=(
-        "Consider only verification tasks, which run the required checks on work "
-        "that other agents submitted."
-    ),
+    help="Consider only verification tasks, which run the gates on other agents' deliveries.",
 )
 _REPOSITORY: Final = Argument(
     "repository",
@@ -269,8 +266,8 @@ _DONE: Final = Operation(
             value="REASON",
             bytes_max=2_000,
             help=(
-                "Complete the task without its required checks, file restrictions and "
-                "merge. Needs the APPROVE permission, and is audited."
+                "Complete the task without its gates, plans and landing. Needs the APPROVE "
+                "permission, and is audited."
             ),
         ),
     ),
@@ -341,17 +338,13 @@ _STEAL: Final = Operation(
         Argument(
             "allow",
             value="SWARM",
-            help=(
-                "Claim nothing, but let agents in other regions (groups of machines) take "
-                "tasks from this group of tasks (swarm)."
-            ),
+            help="Claim nothing, but let agents in other regions take tasks from this swarm.",
         ),
         Argument(
             "deny",
             value="SWARM",
             help=(
-                "Claim nothing, but stop agents in other regions (groups of machines) "
-                "from taking tasks from this group of tasks (swarm)."
+                "Claim nothing, but stop agents in other regions from taking tasks from this swarm."
             ),
         ),
     ),

@@ -10,20 +10,14 @@ _WHO: Final = Argument("who", required=True, place="NODE", help="The node's name
 _UNDER: Final = Argument(
     "under",
     value="ITEM",
-    help=(
-        "The subtree whose voting nodes (which approve claims of run-once tasks) "
-        "or consistency levels to set or list. Default: the whole tree."
-    ),
+    help="The subtree whose voters or consistency levels to set or list. Default: the whole tree.",
 )
 _OTHERS: Final = Argument(
     "others",
     "texts",
     default=(),
     place="NODE…",
-    help=(
-        "More nodes to add to or remove from those that vote on who may claim a "
-        "run-once task, by name or id prefix."
-    ),
+    help="More nodes to add to or remove from the voters, by name or id prefix.",
 )
 _ANSWER: Final = (
     "`under, voters, term, can_decide, stuck, stuck_count`; `voters` is a list of `node_id, name, "
@@ -46,10 +40,7 @@ FAMILY: Final = Family(
             "mesh.features.voting.voters:add",
             (_WHO, _OTHERS, _UNDER),
             effect="write",
-            help=(
-                "Add nodes to the voters, whose majority decides who may claim an exclusive "
-                "(run-once) task."
-            ),
+            help="Add nodes to the voters, whose majority decides who may claim an exclusive task.",
             text="Three voters tolerate one absence, and five tolerate two. Unclaimed open tasks "
             "move to the new voters if a majority of their current voters is reachable. Repeat "
             "the command to move those that could not.",
@@ -68,7 +59,7 @@ FAMILY: Final = Family(
             effect="write",
             help=(
                 "Remove nodes from the voters, whose majority decides who may claim an exclusive "
-                "(run-once) task."
+                "task."
             ),
             text="Open tasks move as with `add`. Add the replacement first.",
             answer=_STAY,
@@ -81,8 +72,8 @@ FAMILY: Final = Family(
             (_UNDER,),
             effect="read",
             help=(
-                "List the nodes that vote on claims of run-once tasks, whether a majority "
-                "is reachable, and the tasks that wait for a vote."
+                "List the voters, whether a majority is reachable, and the tasks that wait for a "
+                "vote."
             ),
             answer=_ANSWER,
         ),
@@ -96,15 +87,15 @@ FAMILY: Final = Family(
                     place="TASK",
                     is_multiple=True,
                     help=(
-                        "The run-once task that no one can claim, because the node that has it, "
-                        "or most of those that must approve a claim, are permanently gone."
+                        "The exclusive task that no one can claim, because the node that has it, "
+                        "or most of its voters, are permanently gone."
                     ),
                 ),
             ),
             effect="write",
             help=(
-                "Make a run-once task claimable again after the node that claimed it, or "
-                "most nodes that approve claims, are permanently gone."
+                "Make an exclusive task claimable again after the node that claimed it, or most "
+                "of its voters, are permanently gone."
             ),
             text=(
                 "The task may then run twice. An absent node's claim is released. If the voters "
@@ -127,8 +118,8 @@ FAMILY: Final = Family(
                     required=True,
                     place="FIELD",
                     help=(
-                        "The field: KIND.FIELD for one type of item, such as task.title, or FIELD "
-                        "for all types."
+                        "The field: KIND.FIELD for one kind, such as task.title, or FIELD for all "
+                        "kinds."
                     ),
                 ),
                 Argument(

@@ -129,8 +129,8 @@ _CREATE: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Make the task exclusive: a majority of the voting nodes must grant each claim, "
-                "so two agents never run it at once, even in a network partition."
+                "Make the task exclusive: a majority of the voters must grant each claim, so two "
+                "agents never run it at once, even in a network partition."
             ),
         ),
     ),
@@ -494,8 +494,8 @@ _WATCH: Final = Operation(
             "flag",
             default=False,
             help=(
-                "Show fewer events: apply the per-subtree event filters that were set "
-                "with `mesh membrane set`, and the default filter of each task group (swarm)."
+                "Show fewer events: apply the membranes set with `mesh membrane set`, and each "
+                "swarm's default membrane."
             ),
         ),
         Argument(
