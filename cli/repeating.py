@@ -53,7 +53,7 @@ def call_running(app: App, operation: str) -> Any:
         pass
     except Unknown:
         raise Unavailable(
-            "the node is not responding", hint="wait, or see node.log in its data directory"
+            "the node is not responding", hint="wait, or see node.log in its home"
         ) from None
     raise Unavailable(
         "the node is not running", hint="start it: mesh up; this command then resumes"

@@ -63,7 +63,7 @@ def call(
             if time.monotonic() >= deadline_s:
                 raise Unavailable(
                     error.message,
-                    hint="wait for the process that has locked the data directory, or stop it",
+                    hint="wait for the process that has locked the home, or stop it",
                 ) from error
             time.sleep(_POLL_S)
             continue

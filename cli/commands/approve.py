@@ -71,7 +71,7 @@ def _choose(app: App, found: list[Nearby]) -> Nearby:
         return found[int(text) - 1]
     raise LocalError(
         "no mesh was joined, because none of those listed was chosen",
-        hint="run `mesh join` again, or use an invitation ticket: mesh join TICKET",
+        hint="run `mesh join` again, or use a ticket: mesh join TICKET",
     )
 
 
@@ -110,7 +110,7 @@ def approve(app: App, operation: Operation, args: dict[str, Any]) -> int:
         if _prompt("does the other screen show the same? [y/N] ").lower() not in {"y", "yes"}:
             raise LocalError(
                 "the machine was not admitted to the mesh, because the code was not confirmed",
-                hint="if the codes differ, use an invitation ticket instead: mesh invite",
+                hint="if the codes differ, use a ticket instead: mesh invite",
             )
     app.progress("waiting for confirmation on the other machine")
     arguments = {**args, "who": data["name"], "code": data["code"]}

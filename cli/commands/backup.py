@@ -41,7 +41,7 @@ def backup(app: App, operation: Operation, args: dict[str, Any]) -> int:
 )
 def restore(app: App, file: Path, passphrase_file: Path | None) -> None:
     """
-    Restore the backup FILE into the data directory --home, which must not contain a node.
+    Restore the backup FILE into the directory --home, which must not contain a node.
 
     The restored node replaces the original, which must never run again. Writes made since the
     backup come back from the other members, and the node is read-only until each of them has

@@ -18,7 +18,7 @@ from mesh.core.errors import LocalError
 @global_options
 def config() -> None:
     """
-    Show or change the node's settings, stored in `config.toml` in its data directory.
+    Show or change the node's settings, stored in `config.toml` in its home.
 
     Most changes take effect when the node is next started.
     """

@@ -31,17 +31,17 @@ _FILE: Final[dict[str, Any]] = {
 }
 
 
-@click.group("encryption", short_help="Encrypt, lock or unlock the node's data directory.")
+@click.group("encryption", short_help="Encrypt, lock or unlock the node's home.")
 @global_options
 def group() -> None:
-    """Encrypt the node's data directory with file system encryption (Linux, ext4 or F2FS)."""
+    """Encrypt the node's home with file system encryption (Linux, ext4 or F2FS)."""
 
 
 @command("on")
 @click.option("--passphrase-file", **_FILE)
 def on(app: App, passphrase_file: Any) -> None:
     """
-    Encrypt the node's data directory. The node must be stopped.
+    Encrypt the node's home. The node must be stopped.
 
     Run this before `mesh init`, `join` or `restore` if you can, so that no plaintext ever reaches
     the disk.
@@ -60,7 +60,7 @@ def on(app: App, passphrase_file: Any) -> None:
 @command("unlock")
 @click.option("--passphrase-file", **_FILE)
 def unlock(app: App, passphrase_file: Any) -> None:
-    """Unlock the node's encrypted data directory until it is locked or the machine shuts down."""
+    """Unlock the node's encrypted home until it is locked or the machine shuts down."""
     encryption.require_encrypted(app.home)
     encryption.unlock(app.home, _passphrase(passphrase_file))
     _report(app, "✓ ")
@@ -68,7 +68,7 @@ def unlock(app: App, passphrase_file: Any) -> None:
 
 @command("lock")
 def lock(app: App) -> None:
-    """Lock the node's encrypted data directory. The node must be stopped."""
+    """Lock the node's encrypted home. The node must be stopped."""
     encryption.lock(app.home)
     _report(app, "✓ ")
 
@@ -77,7 +77,7 @@ def lock(app: App) -> None:
 @click.option("--passphrase-file", **_FILE)
 @click.option("--new-passphrase-file", **_FILE)
 def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None:
-    """Change the passphrase of the node's encrypted data directory. The node may keep running."""
+    """Change the passphrase of the node's encrypted home. The node may keep running."""
     encryption.require_encrypted(app.home)
     old = _passphrase(passphrase_file)
     new = _passphrase(new_passphrase_file, is_new=True, option="--new-passphrase-file")
@@ -87,7 +87,7 @@ def passphrase(app: App, passphrase_file: Any, new_passphrase_file: Any) -> None
 
 @command("status")
 def status(app: App) -> None:
-    """Show whether the node's data directory is encrypted and locked."""
+    """Show whether the node's home is encrypted and locked."""
     _report(app, "")
 
 

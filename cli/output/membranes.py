@@ -28,4 +28,4 @@ def membrane_remove(data: dict[str, Any]) -> str:
 
 
 def membrane_show(data: list[dict[str, Any]]) -> str:
-    return "\n".join(map(membrane_set, data)) or "no event filter applies: all events pass"
+    return "\n".join(map(membrane_set, data)) or "no membrane applies: all events pass"

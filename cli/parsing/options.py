@@ -57,7 +57,7 @@ def global_options(command: Callable[..., Any]) -> Any:
             metavar="DIR",
             expose_value=False,
             callback=_on_home,
-            help="Use DIR as the node's data directory (MESH_HOME).",
+            help="Use DIR as the node's home (MESH_HOME).",
         ),
     ):
         command = option(command)
