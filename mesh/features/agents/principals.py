@@ -96,7 +96,7 @@ def _ticket(replica: Replica, reference: str) -> Target:
     act = replica.entry_store.ledger.links.acts.get(ticket.grant)
     if act is None or act.grant is None:
         raise NotFound(
-            "this node does not know that invitation ticket",
+            "this node does not know that ticket",
             hint="run `mesh sync` to get the latest data from its peers, then try again",
         )
     return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))

@@ -98,8 +98,7 @@ def _check_move(context: Context, move: Move) -> None:
 def _reject_scoped_token(token: Token | None) -> None:
     if token is not None and token.under:
         raise Denied(
-            f"the API token {token.name!r} is confined to a subtree, so it cannot change triggers "
-            "(automation rules)",
+            f"the API token {token.name!r} is confined to a subtree, so it cannot change triggers",
             hint=(
                 "triggers act with the node's permissions; use `mesh trigger` on the node's machine"
             ),
@@ -122,8 +121,7 @@ def _require_owner(context: Context, trigger: Trigger | None) -> None:
     if owner != context.node.node_key or context.outer_operation or not is_trusted:
         machine = context.labels()(owner) or owner.hex()[:8]
         raise Denied(
-            f"only the owner of {machine} may change a trigger (automation rule) that starts a "
-            "program there",
+            f"only the owner of {machine} may change a trigger that starts a program there",
             hint=f"use `mesh trigger` in a terminal on {machine}",
         )
 

@@ -113,7 +113,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
             return {**_view(context, node), "existed": True}
     if len(existing) >= TRIGGERS_MAX:
         raise BackPressure(
-            f"the limit of {TRIGGERS_MAX} triggers (automation rules) is reached",
+            f"the limit of {TRIGGERS_MAX} triggers is reached",
             hint="remove some: mesh trigger remove",
         )
     composed = create_writes(
@@ -295,7 +295,7 @@ def _resolve(context: Context, name: str) -> WorknodeId:
     node = resolve(replica, name)
     if kind_of(replica.store, node) != KIND:
         raise Precondition(
-            f"{short_id(replica, node)} is not a trigger (an automation rule)",
+            f"{short_id(replica, node)} is not a trigger",
             hint="list the triggers: mesh trigger list",
         )
     return node

@@ -57,7 +57,7 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
             raise Denied(
                 "the code does not match the one for the joining machine: the connection may have "
                 "been intercepted",
-                hint="it was not admitted; try again, or send it an invitation from `mesh invite`",
+                hint="it was not admitted; try again, or send it a ticket from `mesh invite`",
             )
         invitation = await invite(
             context,

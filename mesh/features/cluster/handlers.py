@@ -245,7 +245,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
         raise UsageError(
-            "ttl is 0, so the invitation ticket would expire immediately",
+            "ttl is 0, so the ticket would expire immediately",
             hint="use a longer time, such as --ttl 1h",
         )
     exp_ms = node.now().wall_ms + ttl_ms
@@ -317,13 +317,13 @@ async def _ticket(
 def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
     if not context.is_running:
         raise Precondition(
-            "the node is not running, so it has no address to put in an invitation ticket",
+            "the node is not running, so it has no address to put in a ticket",
             hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
     advertised = context.node.advertised
     if not advertised:
         raise Precondition(
-            "this node advertises no address to put in an invitation ticket",
+            "this node advertises no address to put in a ticket",
             hint="invite from another member, or use --no-address and have the new node join "
             "with --peer",
         )

@@ -214,14 +214,13 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
         if fields is None:
             accepted = ", ".join(sorted(membrane.accepts))
             raise Precondition(
-                f"the event filter of {title} does not accept the event {name!r:.60}",
+                f"the membrane of {title} does not accept the event {name!r:.60}",
                 hint=f"it accepts {accepted}",
             )
         missing = [field for field in fields if not isinstance(data, dict) or field not in data]
         if missing:
             raise Precondition(
-                f"the event filter of {title} accepts {name} only with the fields "
-                f"{', '.join(fields)}",
+                f"the membrane of {title} accepts {name} only with the fields {', '.join(fields)}",
                 hint=f"add {', '.join(missing)} to the event's data",
             )
 
@@ -234,8 +233,7 @@ async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
     replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
     if subtree == replica.store.root:
         raise UsageError(
-            "the root item cannot have an event filter (membrane): a filter limits which events "
-            "subscribers outside a subtree see, and nothing is outside the root",
+            "the root cannot have a membrane: no events leave it",
             hint="name an item below the root",
         )
     for name in ("pass", "rename", "drop", "accept"):
@@ -281,7 +279,7 @@ async def remove(context: Context, args: MembraneRemoveArgs) -> MembraneView:
     existing = membrane_at(replica, subtree)
     if existing is None or read_fields(replica, subtree).register(NS_PLAN, FIELD) is None:
         raise NotFound(
-            "the item has no event filter (membrane) of its own",
+            "the item has no membrane of its own",
             hint="see which filters apply to it: mesh membrane show ITEM",
         )
     write = SetRegister(subtree, NS_PLAN, FIELD, None)

@@ -146,7 +146,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
     subtree, name = _subtree(context, args["on"]), args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
-            f"{name!r:.80} is not a valid name for a gate (required check)",
+            f"{name!r:.80} is not a valid name for a gate",
             hint=f"use 1 to {_NAME_BYTES_MAX} bytes",
         )
     gate = Gate(name, subtree, _rules(args))
@@ -157,8 +157,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
         )
     if ("coverage" in gate.rules) != ("report" in gate.rules):
         raise UsageError(
-            "--coverage (the minimum test coverage) and --report (the lcov file to read it from) "
-            "must be used together",
+            "--coverage and --report must be used together",
             hint="for example: --coverage 95 --report coverage.lcov",
         )
     if args["where"]:
@@ -166,7 +165,7 @@ async def add(context: Context, args: GateAddArgs) -> GateView:
     names = {other.name for other in gates_at(context.node.replica.store, subtree)}
     if len(names | {name}) > GATES_MAX:
         raise UsageError(
-            f"the limit of {GATES_MAX} gates (required checks) is reached",
+            f"the limit of {GATES_MAX} gates is reached",
             hint="remove one first: mesh gate remove NAME",
         )
     definition = SetRegister(subtree, NS_PLAN, PREFIX + name, from_json(gate.rules))
@@ -196,7 +195,7 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
     )
     if gate is None:
         raise NotFound(
-            f"that item has no gate (required check) named {name!r:.60}",
+            f"that item has no gate named {name!r:.60}",
             hint="`mesh gate list` shows each gate and its item",
         )
     await context.submit([SetRegister(subtree, NS_PLAN, PREFIX + name, None)])

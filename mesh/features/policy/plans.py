@@ -312,8 +312,8 @@ async def _refuse(context: Context, violations: Mapping[str, tuple[Plan, str]]) 
     reasons = "; ".join(why for _, why in list(violations.values())[:LISTED_MAX])
     raise PlanViolation(
         f"plan_violation: {reasons}{more}",
-        hint="`mesh plan show` lists the files that may be changed in each step (phase) of the "
-        "project; `mesh plan phase` moves to another step",
+        hint="`mesh plan show` lists the files that may be changed in each phase; `mesh plan "
+        "phase` moves to another",
     )
 
 
@@ -396,7 +396,7 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     keep += parse_patterns(",".join(args["keep"])) if args["keep"] else []
     if not (phases or agents or keep) and args["files"] is None:
         raise UsageError(
-            "the plan has no rules on which files tasks may change",
+            "the plan has no file rules",
             hint="add one: --phase 'build: src/**, tests/**'",
         )
     if len(phases) > PHASES_MAX or len(agents) > AGENTS_MAX:
@@ -410,8 +410,8 @@ async def add(context: Context, args: PlanAddArgs) -> PlanView:
     rules = {"phases": phases, "agents": agents, "files_max": args["files"], "auto": args["auto"]}
     if any(scope["name"] == END for scope in phases):
         raise UsageError(
-            f"a project step (--phase) cannot be named `{END}`: `mesh plan phase {END}` is "
-            "reserved for lifting the plan's restrictions on which files tasks may change",
+            f"a phase cannot be named `{END}`: `mesh plan phase {END}` is reserved for ending the "
+            "plan",
             hint="choose another name",
         )
     first = phases[0]["name"] if phases else "always"
@@ -440,8 +440,8 @@ def _read_scope(text: str) -> ScopeView:
     name, sign, files = text.partition(":")
     if not sign or not name.strip():
         raise UsageError(
-            f"the list of allowed files {text!r:.80} does not start with the name of the project "
-            "step (phase) or agent that may change them",
+            f"the list of allowed files {text!r:.80} does not start with the name of the phase or "
+            "agent that may change them",
             hint="write NAME: PATTERNS, such as 'build: src/**, tests/**'",
         )
     return {"name": name.strip(), "files": parse_patterns(files)}
@@ -491,15 +491,14 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
         raise NotFound(
-            "there is no plan (rules on which files tasks may change) on this item",
+            "there is no plan on this item",
             hint="create one with `mesh plan add`, or name the item that has it: --on ITEM",
         )
     names, wanted = [scope.name for scope in plan.phases], args["phase"]
     if wanted not in [*names, END]:
         known = ", ".join([*names, END])
         raise UsageError(
-            "the plan, which lists the files that tasks may change in each project step (phase), "
-            f"has no phase {wanted!r:.60}",
+            f"the plan has no phase {wanted!r:.60}",
             hint=f"choose one of {known}",
         )
     is_end = wanted == END

@@ -36,7 +36,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if depth_max is not None and depth > depth_max:
             raise Precondition(
                 f"{_label(context, swarm)} allows at most {depth_max} levels of items",
-                hint="nest the item less deeply, or raise that task group's field depth_max",
+                hint="nest the item less deeply, or raise that swarm's field depth_max",
             )
         if tasks_max is None or kind not in CLAIMABLE:
             continue
@@ -45,7 +45,7 @@ def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
         if count >= tasks_max:
             raise BackPressure(
                 f"{_label(context, swarm)} has {count} open tasks, and its limit is {tasks_max}",
-                hint="try again when some are done, or raise that task group's field tasks_max",
+                hint="try again when some are done, or raise that swarm's field tasks_max",
             )
 
 

@@ -130,8 +130,8 @@ def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Wri
         if gate not in before and checked_task(replica.store, task_id) is None:
             short = short_id(replica, task_id)
             raise Precondition(
-                f"this change makes the required check (gate) {gate.name} apply to task {short}, "
-                "so it cannot also complete the task",
+                f"this change makes the gate {gate.name} apply to task {short}, so it cannot also "
+                "complete the task",
                 hint=f"make the change alone, then claim the task and submit it: mesh done {short}",
             )
 
@@ -162,7 +162,7 @@ def _check_completion(
         is_due = delivery is not None and ATTESTED in delivery.missing
         if is_due and not store.task_state(checked).is_ended and checked not in ended:
             raise Precondition(
-                f"task {short} has not passed its required checks",
+                f"task {short} has not passed its gates",
                 hint=f"run them: mesh gate check {short}",
             )
         return
@@ -374,8 +374,7 @@ def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> W
     short, names = short_id(context.node.replica, target), ", ".join(lifted)
     if namespace is None or is_agent(context):
         raise Denied(
-            f"this change would exempt task {short} from required checks or restrictions on which "
-            f"files it may change: {names}",
+            f"this change would exempt task {short} from gates or plans: {names}",
             hint="ask a person with the permission APPROVE or PLAN to make it",
         )
     context.warn(f"{short} is no longer under {names}; the audit records this")

@@ -186,8 +186,7 @@ async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
         return await set_opt_in(context, swarm, allowed=args["deny"] is None)
     if not context.node.beats.region:
         raise Precondition(
-            "this node is in no region (location label), so there is no other region to take "
-            "tasks from",
+            "this node is in no region, so there is no other region to take tasks from",
             hint="set its region: mesh up --region us-east",
         )
     task_filter = TaskFilter.of(args)

@@ -85,12 +85,12 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
     short = short_id(replica, swarm)
     if kind_of(replica.store, swarm) in CLAIMABLE:
         raise UsageError(
-            f"{short} is a task, not a swarm (a group of agents and their tasks)",
+            f"{short} is a task, not a swarm",
             hint="list the swarms: mesh list --kind swarm",
         )
     if context.token is not None and "all" not in context.token.may:
         raise Denied(
-            "this API token may not change who can work in a swarm (a group of tasks)",
+            "this API token may not change who can work in a swarm",
             hint="create one that may: mesh token create --may all",
         )
     if not permissions_of(node).on(node.node_key, swarm, DELEGATE):

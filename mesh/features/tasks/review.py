@@ -299,7 +299,7 @@ def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:
         raise Precondition(
-            f"task {short_id(replica, task_id)} has no submitted work to approve or reject",
+            f"task {short_id(replica, task_id)} has no delivery to approve or reject",
             hint="`mesh review` lists the tasks in review",
         )
     return delivery

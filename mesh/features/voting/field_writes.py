@@ -76,8 +76,7 @@ async def submit(
             item.write.name for item in decided if isinstance(item.write, SetRegister)
         )
         raise UsageError(
-            f"the fields {names} cannot be changed together: a majority of the voting nodes must "
-            "approve each one's new value, in a separate vote",
+            f"the fields {names} cannot be changed together: each needs a separate vote",
             hint="change one field at a time",
         )
     # A caller that disconnects must not keep a decision from being published; this is brief.
@@ -168,14 +167,13 @@ async def _request_decision(
     store, group, value = context.node.replica.store, level.voters, encode(write.value)
     if group is None:
         raise Precondition(
-            f"each change to the field {write.name} needs approval by a majority of designated "
-            "nodes (voters), but none are set for it",
+            f"each change to the field {write.name} needs a vote, but it has no voters",
             hint="add some with `mesh voters add NODE`, then repeat `mesh levels set`",
         )
     if len(value) > VALUE_BYTES_MAX:
         raise UsageError(
             f"the value of {write.name} has {len(value)} bytes, and the limit is "
-            f"{VALUE_BYTES_MAX} for a field whose changes the voting nodes must approve",
+            f"{VALUE_BYTES_MAX} for a field whose changes the voters must approve",
             hint="keep a long text in another field",
         )
     # Do not yield here: the condition must be checked against the state of that decision.
@@ -190,8 +188,8 @@ async def _request_decision(
     if verify_decision(level.groups[-1], write.node, outcome.decision) is None:
         # Any member can send a response, so trust only one that a majority has signed.
         raise Unknown(
-            "the update may not have happened: a majority of the voting nodes must approve each "
-            "change to this field, and the response lacks their signatures",
+            "the update may not have happened: a majority of the voters must approve each change "
+            "to this field, and the response lacks their signatures",
             hint="repeat the update",
         )
     return outcome

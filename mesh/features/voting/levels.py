@@ -154,7 +154,7 @@ def _parse_field(context: Context, text: str) -> tuple[str, Field]:
     if len((LEVEL_PREFIX + full_name).encode()) > NAME_BYTES_MAX:
         raise UsageError(
             f"the field name {full_name!r:.80} is too long",
-            hint="use the field name without the item type before the dot",
+            hint="use the field name without the kind before the dot",
         )
     return full_name, field
 
@@ -180,7 +180,7 @@ def _check_level_applies(name: str, field: Field, level: str) -> None:
     if field.name in _COMMAND_FIELDS and kind in {"", *CLAIMABLE, *_COMMAND_KINDS}:
         raise UsageError(
             f"the field {name} is written by dedicated commands, so its changes cannot be decided "
-            "by vote (approved by a majority of the voting nodes)",
+            "by vote",
             hint="to decide by vote who claims a task, create it with: mesh create --exclusive",
         )
 

@@ -112,8 +112,8 @@ def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
         )
     if record is None or not record.is_exclusive:
         raise Precondition(
-            f"{short} is not an exclusive (run-once) task, so lost nodes cannot block it and it "
-            "needs no recovery",
+            f"{short} is not an exclusive task, so lost nodes cannot block it and it needs no "
+            "recovery",
             hint=f"to release its claim: mesh release --force {short}",
         )
     if (task_state := replica.store.task_state(task)).is_ended:
@@ -175,9 +175,8 @@ async def _replace(
         remaining = tuple(key for key in keys if key in able) or tuple(able & {node.node_key})
         if not remaining:
             raise Precondition(
-                "cannot replace the unclaimable task with a copy: claims on the copy would need "
-                "approval by designated nodes (voters), but none is available and this node "
-                "cannot be one",
+                "cannot replace the unclaimable task with a copy: the copy needs voters, but none "
+                "is available and this node cannot be one",
                 hint="make a running node a voter: mesh voters add NODE",
             )
         writes.append(voters_write(subtree, remaining))

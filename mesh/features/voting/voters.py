@@ -145,8 +145,7 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     for key, reference in removed.items():
         if key not in keys:
             raise NotFound(
-                f"{reference!r:.80} is not one of the nodes (voters) that decide, by majority, "
-                "who may claim that subtree's run-once tasks",
+                f"{reference!r:.80} is not a voter of that subtree",
                 hint="list them: mesh voters list",
             )
     await context.submit([voters_write(subtree, set(keys) - removed.keys())])
@@ -315,22 +314,20 @@ def exclusive_task_writes(
     if has_key:
         # With a key, any member could have created the same task with other voters.
         raise UsageError(
-            "a task that must never run twice (exclusive) cannot have a deduplication --key: "
-            "another node could create the same task with that key and let a second agent claim "
-            "it",
+            "an exclusive task cannot have a deduplication --key: another node could create the "
+            "same task with that key and let a second agent claim it",
             hint="omit --key or --exclusive",
         )
     create, *fields = composed.writes
     assert isinstance(create, Create), "it comes first"
     if create.kind not in CLAIMABLE:
         raise UsageError(
-            f"a {create.kind} cannot be claimed, so it cannot be exclusive (run once)",
+            f"a {create.kind} cannot be claimed, so it cannot be exclusive",
             hint="omit --exclusive, or create a task",
         )
     if not keys:
         raise Precondition(
-            "no voters are set for this subtree: a task that must never run twice needs nodes "
-            "that decide, by majority, who may claim it",
+            "no voters are set for this subtree: an exclusive task needs them",
             hint="add three nodes that are usually online: mesh voters add NODE",
         )
     group = Voters(os.urandom(WORKNODE_BYTES), keys)
@@ -378,9 +375,8 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     seat = record.seats[-1]
     if not seat.keys:
         raise Precondition(
-            f"{short_id(replica, claim.node)} cannot be claimed: a majority of the nodes recorded "
-            "on this run-once task must approve each claim or change to that list, but it lists "
-            "none",
+            f"{short_id(replica, claim.node)} cannot be claimed: it is exclusive and lists no "
+            "voters, who must approve each claim or change to that list",
             hint="replace it with a copy that can be claimed: mesh voters recover "
             f"{short_id(replica, claim.node)}",
         )

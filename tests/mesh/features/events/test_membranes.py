@@ -78,7 +78,7 @@ async def test_events_are_filtered_and_renamed(tmp_path: Path) -> None:
 async def test_errors_and_permissions(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as members:
         project = await members.anna.new("web", kind="project")
-        with pytest.raises(UsageError, match="cannot have an event filter"):
+        with pytest.raises(UsageError, match="cannot have a membrane"):
             await members.anna.do("membrane_set", node="/")
         with pytest.raises(NotFound):
             await members.anna.do("membrane_remove", node=project)
