@@ -71,8 +71,8 @@ class Voters:
         count, rest = divmod(len(data) - WORKNODE_BYTES, PUBLIC_BYTES)
         if rest or not 1 <= count <= VOTERS_MAX:
             raise FormError(
-                f"malformed list of voting nodes: {len(data)} bytes is not the size of an id "
-                f"and 1 to {VOTERS_MAX} public keys"
+                f"malformed list of voters: {len(data)} bytes is not the size of an id and 1 to "
+                f"{VOTERS_MAX} public keys"
             )
         keys = tuple(
             NodeKey(data[at : at + PUBLIC_BYTES])

@@ -100,8 +100,8 @@ class Ticket:
         data = encode(value)
         if len(data) > TICKET_BYTES_MAX:
             raise TicketError(
-                f"the invitation ticket would have {len(data)} bytes, at most {TICKET_BYTES_MAX}; "
-                "invite from a member with a shorter chain of grants, or for fewer subtrees"
+                f"the ticket would have {len(data)} bytes, at most {TICKET_BYTES_MAX}; invite "
+                "from a member with a shorter chain of grants, or for fewer subtrees"
             )
         coded = base64.b32encode(data + digest(DOMAIN_TICKET, data, _CHECK_BYTES))
         return TICKET_PREFIX + coded.decode().rstrip("=").lower()
@@ -333,6 +333,6 @@ def verify_join_proof(
     """Raise SignatureRefused unless the join key signed for this node and channel."""
     if not by(join_key, _proof(mesh_id, handshake_hash, node_key), signature):
         raise SignatureRefused(
-            f"the node {node_key.hex()[:8]} did not prove that it has the invitation ticket "
-            f"with the key {join_key.hex()[:8]}"
+            f"the node {node_key.hex()[:8]} did not prove that it has the ticket with the key "
+            f"{join_key.hex()[:8]}"
         )

@@ -485,15 +485,13 @@ def _timeout_error(request: _Request) -> MeshError:
     """Return the error for a request that no majority of the Raft group answered in time."""
     if isinstance(request.message, ChangeRequest) and request.unanswered:
         return Unknown(
-            "no majority of the voters (the nodes that must approve this write) responded within "
-            "a second; the change may still be made",
+            "no majority of the voters responded within a second; the change may still be made",
             hint=(
                 "repeat the command to be sure; `mesh voters list` shows which voters are reachable"
             ),
         )
     return Unavailable(
-        "no majority of the voters (the nodes that must approve this task claim or change) "
-        "responded within a second",
+        "no majority of the voters responded within a second",
         hint=(
             "`mesh voters list` shows which are reachable; operations that need no vote still work"
         ),

@@ -151,7 +151,7 @@ class Client:
         if transfer is None:
             return []
         if result.error:
-            hint = "check the free space on the disk of the node's data directory"
+            hint = "check the free space on the disk of the node's home"
             return self._finish(transfer, error=StorageError(result.error, hint=hint))
         if result.is_complete:
             return self._finish(transfer)

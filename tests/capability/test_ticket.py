@@ -353,7 +353,7 @@ def test_a_join_proof_holds_for_one_channel_node_mesh_and_key() -> None:
     proof = join_proof(TICKET.signer(), **where)
     verify_join_proof(JOINER.public, proof, **where)
     for name in where:
-        with pytest.raises(SignatureRefused, match="has the invitation ticket"):
+        with pytest.raises(SignatureRefused, match="has the ticket"):
             verify_join_proof(JOINER.public, proof, **{**where, name: b"x" * 32})
     with pytest.raises(SignatureRefused):
         verify_join_proof(INVITER.public, proof, **where)

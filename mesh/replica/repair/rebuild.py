@@ -136,7 +136,7 @@ def rebuild(
         raise StorageError(
             f"{len(unsent)} unreplicated local log entries take {len(set_aside)} bytes, and a "
             f"repair can keep at most {SET_ASIDE_BYTES_MAX}",
-            hint="keep a copy of the data directory, and join again with a new --home",
+            hint="keep a copy of the home, and join again with a new --home",
         )
     knows_others = len(log.ledger.members()) > 1 or salvaged.peers or sent != (0, 0)
     is_alone = not knows_others and not unreadable

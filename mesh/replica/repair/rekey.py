@@ -160,7 +160,7 @@ class RetiredKeyData:
                 f"cannot replace this node's signing key: {len(self.stranded)} log entries of the "
                 f"old key ({len(set_aside)} bytes) would have to be saved for signing with the "
                 f"new one, and the limit is {SET_ASIDE_BYTES_MAX} bytes",
-                hint="keep a copy of the data directory, and join again with a new --home",
+                hint="keep a copy of the home, and join again with a new --home",
             )
         names = dict(metas)
         if self.stranded:

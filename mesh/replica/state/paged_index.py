@@ -121,7 +121,7 @@ class PagedEntries:
             ) from error
         if page.lanes.tobytes() != lanes:
             raise DamagedRecord.of(
-                "the log index", f"index page {number} disagrees with the snapshot about log types"
+                "the log index", f"index page {number} disagrees with the snapshot about lanes"
             )
         return page
 

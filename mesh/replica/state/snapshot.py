@@ -195,7 +195,7 @@ def _restore_worknodes(entry_store: EntryStore, rows: Any) -> None:
     entry_store.store.worknodes.restore(pages)
     resident = len(entry_store.store.worknodes) - len(entry_store.store.worknodes.finished)
     if resident != sum(len(page.nodes) for page in pages):
-        raise ValueError("the snapshot contains two records for the same tree item")
+        raise ValueError("the snapshot contains two records for the same item")
 
 
 def settle(entry_store: EntryStore, basis: Basis) -> None:

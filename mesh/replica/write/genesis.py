@@ -111,7 +111,7 @@ def _refuse_widening(ticket: Ticket, facts: TicketFacts, entry: Entry, grant: Gr
         derived = derive(authority, body, header=link.header, grant_id=link.id)
         if not isinstance(derived, Authority):
             raise Denied(
-                f"the invitation ticket does not admit this node: {describe_rejection(derived)}",
+                f"the ticket does not admit this node: {describe_rejection(derived)}",
                 hint="ask the inviter for a new ticket",
             )
         authority = derived

@@ -154,8 +154,8 @@ class Writer:
             raise Precondition(bar, hint="run `mesh doctor`")
         if self.session_grants.has_forked(lane):
             raise Precondition(
-                "this node's log has two conflicting versions (its data directory was copied or "
-                "restored), so further writes would be invalid",
+                "this node's log has forked (its home was copied or restored), so further writes "
+                "would be invalid",
                 hint="run `mesh doctor`",
             )
 

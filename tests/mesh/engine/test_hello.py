@@ -168,18 +168,18 @@ def a_chain_of_noise(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((b"\x93\x01\x02\x03", b""), b""))
 
 
-@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the ticket")
 def no_proof(world: World, caller: Caller, ticket: Ticket) -> Hello:
     return caller.hello(Join((*ticket.chain, grant_of(world, ticket).encode()), b""))
 
 
-@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the ticket")
 def a_proof_by_another_key(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = (*ticket.chain, grant_of(world, ticket).encode())
     return caller.hello(Join(chain, caller.proof(NEW)))
 
 
-@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the invitation ticket")
+@case(GoodbyeCode.BAD_PROOF, "did not prove that it has the ticket")
 def a_proof_over_another_handshake(world: World, caller: Caller, ticket: Ticket) -> Hello:
     chain = (*ticket.chain, grant_of(world, ticket).encode())
     return caller.hello(Join(chain, caller.proof(ticket.signer(), handshake_hash=bytes(32))))

@@ -166,7 +166,7 @@ def test_page_cannot_move_an_entry_out_of_its_log(scenario: Scenario) -> None:
     with pytest.raises(DamagedRecord, match="grant id twice"):
         old.decode(3, evolve(page, names=[*page.names, page.names[-1]]).encode())
     page.lanes[2] ^= 1
-    with pytest.raises(DamagedRecord, match="about log types"):
+    with pytest.raises(DamagedRecord, match="about lanes"):
         old.decode(3, page.encode())
 
 

@@ -282,7 +282,7 @@ def test_home_with_a_forked_log_stops_writing() -> None:
         own.signed_header, other.signed_header, harness.node.now
     )
     harness.node.run(effects)
-    with pytest.raises(Precondition, match="two conflicting versions"):
+    with pytest.raises(Precondition, match="log has forked"):
         harness.node.write(field_of(harness, "a"))
     # An acknowledged write still enters the log, where it shows as invalid.
     before = harness.node.replica.state_hash()
