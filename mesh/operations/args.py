@@ -588,6 +588,12 @@ class LanderShowArgs(TypedDict):
     branch: str
 
 
+class LanderUnpublishedArgs(TypedDict):
+    repository: str
+    branch: str
+    needs_merge: bool
+
+
 class LandingAcceptArgs(TypedDict):
     node: str
     branch: str

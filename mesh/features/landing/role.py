@@ -120,7 +120,7 @@ class _Chain:
 
 
 @frozen
-class _Role:
+class Role:
     """The lander's role for one branch. Do not read it again after a write."""
 
     context: Context
@@ -219,17 +219,17 @@ def term_and_merge_write(context: Context, repository: str, branch: str) -> tupl
     has taken over meanwhile, that node sees the counter rise and looks for merges that are missing
     from its copy of the branch.
     """
-    role = _Role(context, repository, branch)
+    role = Role(context, repository, branch)
     return role.term, role.chain_write(role.term, role.require()["segments"])
 
 
 def has_lander(context: Context, repository: str, branch: str) -> bool:
     """Return whether any node has ever taken the role."""
-    return _Role(context, repository, branch).epoch > 0
+    return Role(context, repository, branch).epoch > 0
 
 
 async def show(context: Context, args: LanderShowArgs) -> RoleView:
-    return _Role(context, args["repository"], args["branch"]).view()
+    return Role(context, args["repository"], args["branch"]).view()
 
 
 async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
@@ -238,7 +238,7 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
 
     If `commit` is None, only check that this node is allowed to take that role.
     """
-    node, role = context.node, _Role(context, args["repository"], args["branch"])
+    node, role = context.node, Role(context, args["repository"], args["branch"])
     if role.view()["is_mine"] or (role.epoch and not args["take_over"]):
         view = role.require()
         if marks := role.succession.guard_writes():
@@ -256,12 +256,12 @@ async def assume(context: Context, args: LanderAssumeArgs) -> RoleView:
         )
     if writes:
         await context.submit(writes)
-    return _Role(context, role.repository, role.branch).view()
+    return Role(context, role.repository, role.branch).view()
 
 
 async def appoint(context: Context, args: LanderAppointArgs) -> Appointment:
     """Let a member without APPROVE take the role once, unless another takes it first."""
-    role, member = _Role(context, args["repository"], args["branch"]), node_of(context, args["who"])
+    role, member = Role(context, args["repository"], args["branch"]), node_of(context, args["who"])
     assert member.node is not None, "it is a node"
     appointment = role.succession.appointment(role.epoch + 1, member.node)
     await context.submit([*folder_writes(context.node.replica.store, FOLDER), appointment])
@@ -269,7 +269,7 @@ async def appoint(context: Context, args: LanderAppointArgs) -> Appointment:
 
 
 async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
-    role = _Role(context, args["repository"], args["branch"])
+    role = Role(context, args["repository"], args["branch"])
     segments = role.require()["segments"]
     if segments[-1]["commit"] != args["onto"]:
         return {"advanced": False}
@@ -279,7 +279,7 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
         writes.append(SetRegister(role.folder, NS_PLAIN, role.name, from_json(dict(role.stored))))
     await context.submit(writes)
     if args["keep"] < len(segments):
-        old = _Role(context, role.repository, role.branch).superseded_files()
+        old = Role(context, role.repository, role.branch).superseded_files()
         await delete_superseded(context, old, first=segments[0]["file"])
     return {"advanced": True}
 
@@ -291,7 +291,7 @@ async def audit(context: Context, args: LanderAuditArgs) -> list[EarlierLanding]
     Only one node at a time may merge into the branch, and its successor may lack those merges.
     Cost: O(tasks) if another node has ever taken over.
     """
-    replica, role = context.node.replica, _Role(context, args["repository"], args["branch"])
+    replica, role = context.node.replica, Role(context, args["repository"], args["branch"])
     if not role.view()["superseded"]:
         return []
     term, slices, landings = role.term, TimeSlices(context.node), []
@@ -323,7 +323,7 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
             f"cannot requeue task {short}: it was not merged as commit {args['commit'][:12]}",
             hint=f"see its merge commit: mesh diff {short}",
         )
-    _Role(context, target["repository"] or "", landing["branch"]).require()
+    Role(context, target["repository"] or "", landing["branch"]).require()
     await context.submit(
         [
             SetRegister(task_id, *STATUS, "in_progress"),

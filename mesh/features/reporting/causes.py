@@ -8,6 +8,7 @@ from typing import Final
 from capability.ids import WorknodeId
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
+from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, TARGET_FAILING
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.incidents import incidents
@@ -71,6 +72,7 @@ async def causes(context: Context, root: WorknodeId, *, is_complete: bool = Fals
             groups.add(Found(new_wait(code, _INCIDENTS[code], _HANDLED, since=at), hour), task)
     for state in target_states(context):
         groups.add_all(target_problems(state))
+    groups.add_all(_unpublished_commits(context))
     groups.add_all(waits.workers)
     if is_complete:
         groups.add_all(await open_alerts(context, root))
@@ -110,6 +112,17 @@ def target_problems(state: TargetState) -> Iterator[Found]:
         )
         wait = new_wait("lander_paused", message, f"fix the check's tools on {finding['by']}")
         yield Found({**wait, "by": finding["by"]}, f"{subject} {finding['node_id']}")
+
+
+def _unpublished_commits(context: Context) -> Iterator[Found]:
+    for repository, branch, machine in unpublished(context):
+        message = (
+            f"commits on the local {branch} of {machine} cannot be merged automatically with "
+            "landed work, and are not published"
+        )
+        hint = f"on {branch} in the lander's clone on {machine}, run: git merge mesh/{branch}"
+        wait = new_wait("unpublished_commits", message, hint)
+        yield Found({**wait, "by": machine}, target_subject(repository, branch))
 
 
 def _details(finding: Finding) -> str:

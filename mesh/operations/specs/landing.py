@@ -417,6 +417,15 @@ _STEPS: Final = (
         ),
         answer="`advanced`",
     ),
+    _write(
+        "lander_unpublished",
+        "unpublished:record",
+        "Record whether the lander's local branch has commits that only a person can merge.",
+        _NOT_LANDER,
+        *_ROLE,
+        _flag("needs_merge", "It has such commits."),
+        answer="as `lander_show`",
+    ),
     _read(
         "lander_audit",
         "role:audit",

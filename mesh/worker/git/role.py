@@ -9,7 +9,7 @@ from typing import Final
 
 from attrs import define, evolve
 
-from mesh.core.errors import Conflict
+from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.process import MECHANICAL
@@ -97,11 +97,11 @@ class RoleHolder:
         Return what prevents that, for the user. Tasks land in any case.
         """
         repository, branch = self.remote.repository, self.remote.branch
-        if local == tip:
-            return None
-        if local is None or repository.contains(tip, local):
-            return self._fast_forward(local, tip)
+        if local is None or local == tip or repository.contains(tip, local):
+            self._record(client, needs_merge=False)
+            return None if local == tip else self._fast_forward(local, tip)
         published = local if repository.contains(local, tip) else self._merge(local, tip)
+        self._record(client, needs_merge=published is None)
         if published is None:
             return (
                 f"the local {branch} cannot be merged automatically and is not published; to "
@@ -112,6 +112,14 @@ class RoleHolder:
             client.echo(f"published {local[:12]}, which was committed to {branch} here")
             return None if published == local else self._fast_forward(local, published)
         return None
+
+    def _record(self, client: Client, *, needs_merge: bool) -> None:
+        try:
+            client.call("lander_unpublished", {**self.remote.target, "needs_merge": needs_merge})
+        except MeshError as error:
+            # An older node lacks the operation.
+            if error.code != UsageError.code:
+                raise
 
     def _merge(self, local: str, tip: str) -> str | None:
         """Return a merge of a person's commits into *tip*; None if the person must make it."""

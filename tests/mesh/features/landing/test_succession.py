@@ -9,7 +9,7 @@ import pytest
 from capability.ops import NS_PLAIN, NS_PLAN
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
-from mesh.features.landing.role import _Role
+from mesh.features.landing.role import Role
 from mesh.worknode.text import from_json
 from tests.mesh.features.members import Member, mesh_of
 
@@ -31,7 +31,7 @@ async def seen(member: Member) -> tuple[str, str]:
 
 async def take_unchecked(member: Member, name: str, commit: str, *, epoch: int = 9) -> None:
     """Write the role's registers as a released node does."""
-    role, key = _Role(member.context, **TARGET), member.node.node_key.hex()
+    role, key = Role(member.context, **TARGET), member.node.node_key.hex()
     holder = {"epoch": epoch, "node": key, "name": name, "handover": commit}
     await member.node.submit(
         [
@@ -71,7 +71,7 @@ async def test_readers_skip_writes_that_had_no_right(tmp_path: Path) -> None:
         await anna.do("gate_add", name="read", human=True)
         await take(carl)
         await mesh.agree(anna, ben, carl)
-        role = _Role(ben.context, **TARGET)
+        role = Role(ben.context, **TARGET)
         await ben.node.submit([role.chain_write(role.term, [{"commit": BAD, "file": None}])])
         await take_unchecked(ben, "ben", BAD)
         await mesh.agree(anna, ben, carl)

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from cli.output import health, queries
 from mesh.worker.git import role
 from tests.mesh.worker.git.conftest import Workers
-from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.git.projects import Nodes, sh
 from tests.mesh.worker.git.test_remote import do_and_land
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -21,6 +22,32 @@ def test_a_commit_that_raced_with_a_landing_is_merged(worker: Workers) -> None:
     holder.maintain(lander.client)
     assert sh(lander.clone, "git status --short; ls").split() == ["notes", "shared", "task"]
     assert sh(lander.clone, "git rev-parse main") == lander.lander.remote.fetch(lander.client)
+    assert sh(lander.clone, "git log -1 --format=%B") == "Merge commits made on the local main"
+
+
+@pytest.mark.parametrize("ending", ["merge", "reset", "takeover"])
+def test_a_conflicting_commit_is_reported_everywhere_while_it_lasts(
+    worker: Workers, nodes: Nodes, ending: str
+) -> None:
+    lander, ben = worker(**MESH), nodes.client(node="ben")
+    holder = lander.take_role()
+
+    def is_said() -> list[bool]:
+        nodes.agree()
+        texts = queries.report(ben.call("report", {})), health.health(ben.call("health", {}))
+        return ["main of anna" in text and "git merge mesh/main" in text for text in texts]
+
+    do_and_land(lander, "first", "echo task > shared")
+    sh(lander.clone, "echo mine > shared; git commit -qam mine")
+    holder.maintain(lander.client)
+    assert is_said() == [True, True]
+    if ending == "takeover":
+        worker("two", "ben", **MESH).take_role(take_over=True)
+    else:
+        command = {"merge": "merge -q --no-edit -X ours", "reset": "reset -q --hard"}[ending]
+        sh(lander.clone, f"git {command} mesh/main")
+        role.RoleHolder(holder.remote).maintain(lander.client)
+    assert is_said() == [False, False]
 
 
 @pytest.mark.parametrize(
