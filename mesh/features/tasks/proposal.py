@@ -18,6 +18,8 @@ from mesh.worknode.text import Json
 #: Guesses: what a person can judge in one review, and what still fits into a prompt.
 SUBTASKS_MAX: Final = 30
 TEXT_CHARACTERS_MAX: Final = 8_000
+#: All subtasks are created by one call, which takes 128 KiB.
+PROPOSAL_BYTES_MAX: Final = 100_000
 #: Goals within goals, including the outermost.
 DEPTH_MAX: Final = 3
 _ERRORS_MAX: Final = 10
@@ -77,7 +79,7 @@ def parse_proposal(text: str, *, may_nest: bool) -> list[Subtask]:
 def _items(text: str) -> list[Json]:
     try:
         document = json.loads(text.removeprefix("\ufeff"), strict=False)
-        json.dumps(document, ensure_ascii=False).encode()
+        size = len(json.dumps(document, ensure_ascii=False).encode())
     except (ValueError, RecursionError) as error:
         raise InvalidProposal([f"it is not valid JSON: {error}"]) from None
     if isinstance(document, dict) and "title" not in document:
@@ -86,6 +88,8 @@ def _items(text: str) -> list[Json]:
         raise InvalidProposal(["it must be a JSON array of at least one subtask"])
     if len(document) > SUBTASKS_MAX:
         raise InvalidProposal([f"it has {len(document)} subtasks; the limit is {SUBTASKS_MAX}"])
+    if size > PROPOSAL_BYTES_MAX:
+        raise InvalidProposal([f"it has {size} bytes; the limit is {PROPOSAL_BYTES_MAX}"])
     return document
 
 

@@ -46,6 +46,7 @@ PROPOSAL = json.dumps([subtask("parser"), subtask("total", after=["parser"])])
         ([subtask("a", after=["B"]), subtask("b", depends_on="a")], "cycle"),
         ([subtask("a"), subtask("a")], "several subtasks"),
         ([subtask(f"t{n}") for n in range(SUBTASKS_MAX + 1)], "the limit is"),
+        ([subtask(f"t{n}", description="x" * 7_000) for n in range(15)], "bytes"),
         ([subtask("a", breakdown=True)], "nest at most"),
     ],
 )
