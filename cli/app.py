@@ -50,11 +50,11 @@ class App:
 
     @property
     def has_explicit_home(self) -> bool:
-        """Whether the node's data directory (home) was set with `--home`."""
+        """Whether the home was set with `--home`."""
         return self._home is not None
 
     def set_home(self, path: Path) -> None:
-        """Use *path* as the node's data directory (home) instead of the default one."""
+        """Use *path* as the home instead of the default one."""
         self._home = path
 
     # -- output ---------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ def call_running(app: App, operation: str) -> Any:
     """
     Call *operation* on the running node, with no fallback to opening its database.
 
-    That fallback locks the data directory, which would keep a node from starting.
+    That fallback locks the home, which would keep a node from starting.
 
     Raises:
         Unavailable: The node is not running or not responding.

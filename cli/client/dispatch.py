@@ -1,4 +1,4 @@
-"""Routing of an operation: to the running node, or to its data directory if it is stopped."""
+"""Routing of an operation: to the running node, or to its home if it is stopped."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from mesh.storage.errors import HomeInUse
 if TYPE_CHECKING:
     from cli.app import App
 
-#: How long to wait for a data directory that is locked while no node accepts calls. Its node is
-#: starting or stopping, or another command is using it, and each of those ends soon.
+#: How long to wait for a home that is locked while no node accepts calls. Its node is starting or
+#: stopping, or another command is using it, and each of those ends soon.
 BUSY_S_MAX: Final = 10.0
 _POLL_S: Final = 0.05
 _REPORTED: Final = frozenset({"result", "reason", "note", "text"})

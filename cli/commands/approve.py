@@ -26,7 +26,7 @@ _SLACK_S: Final = 30.0
 
 def ticket_from_nearby(app: App, name: str) -> str:
     """
-    Obtain an invitation ticket from a node on the local network, by pairing with it.
+    Obtain a ticket from a node on the local network, by pairing with it.
 
     The users of both machines must confirm that their screens show the same code.
 

@@ -1,4 +1,4 @@
-"""`mesh encryption`: encrypt the node's data directory at rest with a passphrase."""
+"""`mesh encryption`: encrypt the node's home at rest with a passphrase."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ _TASK: Final = "MESH_TASK_ID"
 
 def run(app: App, _: Operation, args: dict[str, Any]) -> int:
     """
-    Run the checks (gates) that a task must pass, print the failures, and return an exit code.
+    Run a task's gates, print the failures, and return an exit code.
 
     If the task is a request to verify another agent's work, the verdict is also recorded.
     """

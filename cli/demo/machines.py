@@ -28,7 +28,7 @@ class DemoFailed(Exception):
 
 
 class Machine:
-    """A demo node with its own data directory and process, and the commands started for it."""
+    """A demo node with its own home and process, and the commands started for it."""
 
     def __init__(self, name: str, folder: Path) -> None:
         self.name = name

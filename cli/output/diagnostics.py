@@ -49,7 +49,7 @@ class Finding(NamedTuple):
 
 
 def check_node(status: dict[str, Any]) -> Iterator[Finding]:
-    """Yield `mesh doctor` results on this node's write log, disk, membership and signing key."""
+    """Yield `mesh doctor` results on this node's log, disk, membership and signing key."""
     blocked = status.get("blocked") or ""
     remedy = "stop every other copy of this home, mesh down, then mesh doctor --repair and mesh up"
     if blocked.startswith(RECOVERING):
@@ -133,10 +133,9 @@ def _check_pending(status: dict[str, Any]) -> Iterator[Finding]:
 
 def _retired(status: dict[str, Any]) -> set[str]:
     """
-    Return the ids of disconnected peers whose signing key was used by two machines at once.
+    Return the ids of disconnected peers whose log has forked.
 
-    That leaves two conflicting versions of the key's write log (a fork), and the only remedy is a
-    new key. Such a peer has therefore presumably rejoined under a new id.
+    The only remedy is a new key, so such a peer has presumably rejoined under a new id.
     """
     connected = {peer["node_id"] for peer in status["peers"] or () if peer["state"] == "connected"}
     forked = {fork["node_id"] for fork in status.get("forks") or ()}
@@ -302,7 +301,7 @@ FREE_BYTES_MIN: Final = 64 * 1024 * 1024
 
 
 def space(home: object, free_bytes: int) -> Finding:
-    """Check that the disk of the node's data directory has enough free space."""
+    """Check that the disk of the node's home has enough free space."""
     found = f"{free_bytes // 2**20} MiB are free on the disk of {home}"
     return Finding("space", free_bytes >= FREE_BYTES_MIN, found, "free space, or writes will fail")
 

@@ -20,7 +20,7 @@ _REQUIREMENTS: Final = {
 
 
 def gate_add(data: dict[str, Any]) -> str:
-    """Render the name and requirements of a gate, a check that tasks must pass to complete."""
+    """Render the name and requirements of a gate."""
     requirements = [
         text.format(one_line(data[key])) for key, text in _REQUIREMENTS.items() if data.get(key)
     ]

@@ -1,4 +1,4 @@
-"""Text output for membranes, the filters on events that leave a subtree."""
+"""Text output for membranes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cli.output.render import one_line
 
 def membrane_set(data: dict[str, Any]) -> str:
     """
-    Render a subtree's event filter (membrane).
+    Render a subtree's membrane.
 
     It lists the event types that may leave the subtree, renamed types, dropped fields, and the
     custom events that `mesh emit` may send.

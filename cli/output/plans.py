@@ -1,4 +1,4 @@
-"""Text output for plans, the rules on which files tasks may change."""
+"""Text output for plans."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from cli.output.render import one_line, short
 
 def plan_add(data: dict[str, Any]) -> str:
     """
-    Render a plan, the rules on which files the tasks in a subtree may change.
+    Render a plan.
 
-    It lists the files allowed in each phase of the work, such as design or build, with an arrow at
-    the current one. Then come the files that particular agents may change, and the maximum number
-    of files per task.
+    It lists the files allowed in each phase, with an arrow at the current one. Then come the files
+    that particular agents may change, and the maximum number of files per task.
     """
     lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
     if data["phase"] is None:

@@ -9,7 +9,7 @@ from mesh.core.durations import span
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
-    """Render an automation rule (trigger) with its next run time, to reveal a wrong time zone."""
+    """Render a trigger with its next run time, to reveal a wrong time zone."""
     if isinstance(data, list):
         return "\n".join(map(trigger_add, data))
     existed = "already exists, " if data.get("existed") else ""

@@ -9,12 +9,7 @@ from cli.output.render import one_line, table
 
 
 def voters_list(data: dict[str, Any]) -> str:
-    """
-    Render the mesh's voting nodes, and whether a majority of them is reachable.
-
-    A majority must approve writes to fields at the `consensus` level, and claims of tasks that must
-    not run twice.
-    """
+    """Render the mesh's voters, and whether a majority of them is reachable."""
     if not data["voters"]:
         return "\n".join(["no voters are configured: mesh voters add NODE", *_stuck(data)])
     rows = [
@@ -92,8 +87,7 @@ def levels_list(found: list[dict[str, Any]]) -> str:
     """
     Render each field's consistency level as a table.
 
-    For a field whose writes need approval by a majority vote, it lists the voting nodes, and notes
-    if no majority of them is reachable.
+    For a field decided by vote, it lists the voters, and notes if no majority of them is reachable.
     """
     if not found:
         return "all fields have the default level: mesh levels set FIELD LEVEL"
@@ -105,10 +99,9 @@ def levels_list(found: list[dict[str, Any]]) -> str:
 
 def _new_voters_hint(level: dict[str, Any]) -> str:
     """
-    Return a hint with the command that switches a field to the mesh's current voting nodes.
+    Return a hint with the command that switches a field to the mesh's current voters.
 
-    Writes to the field need approval by a majority of the nodes that were voters when its
-    consistency level was set, and the voters have changed since.
+    The field keeps the voters of the time when its level was set, and they have changed since.
     """
     command = f"mesh levels set {one_line(level['field'])} {level['level']}"
     return f"the voters have changed; to use the new ones: {command}"

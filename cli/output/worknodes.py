@@ -164,7 +164,7 @@ def _readable(name: str, value: Any) -> Any:
 
 
 def _review_record(name: str, record: dict[str, Any]) -> str:
-    """Format a task's submitted result, or a review verdict on it, as one line."""
+    """Format a task's delivery, or a review verdict on it, as one line."""
     delivery = record if name == "delivered" else record.get("delivered")
     commit = delivery.get("commit") if isinstance(delivery, dict) else None
     what = f"commit {str(commit)[:12]} " if commit else ""

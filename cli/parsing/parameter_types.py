@@ -45,7 +45,7 @@ class PercentType(click.IntRange):
 
 
 class RegionType(click.ParamType[str]):
-    """A click type that validates and normalizes a location label (region), such as us-east."""
+    """A click type that validates and normalizes a region, such as us-east."""
 
     name = "NAME"
 
