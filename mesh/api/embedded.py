@@ -127,7 +127,7 @@ async def open_node(
     However the block ends, buffered writes are appended and peers are notified.
 
     Args:
-        home: A data directory from `init_mesh` or `prepare_join`; locked while the node runs.
+        home: A home from `init_mesh` or `prepare_join`; locked while the node runs.
         listen: Where to accept peers; empty for a node that only dials. Port 0 picks a free one.
         peers: Addresses where peers may be listening, besides the remembered ones.
         mdns: Whether to announce this node and discover peers on the local network.
@@ -143,7 +143,7 @@ async def open_node(
 
     Raises:
         UsageError: `beat_s` is out of range, or `region` is not a valid name.
-        NotFound: The data directory does not exist.
+        NotFound: The home does not exist.
         Precondition: The directory belongs to no mesh yet, or other users can access it.
         Conflict: Another process is using the directory or one of the addresses.
         StorageError: The disk failed, or the database is damaged.

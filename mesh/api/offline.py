@@ -1,4 +1,4 @@
-"""Operations on a stopped node's data directory (home), without any networking."""
+"""Operations on a stopped node's home, without any networking."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def perform(
     on_warning: Callable[[str], None] | None = None,
 ) -> Any:
     """
-    Perform one API operation directly on a stopped node's data directory, *home*.
+    Perform one API operation directly on a stopped node's *home*.
 
     Nothing is sent to peers.
 

@@ -279,7 +279,7 @@ class BlockingAliases(BlockingVerbs):
     def create_document(
         self, title: str, content: str = "", *, under: Named | None = None
     ) -> Worknode:
-        """Create a text document in the shared tree, where other agents and people can find it."""
+        """Create a text document, where other agents and people can find it."""
         return self.create(title, kind="document", under=under, set={"body": content})
 
     def add_child(self, parent: Named, child: Named) -> Worknode:

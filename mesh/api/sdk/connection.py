@@ -210,7 +210,7 @@ def connect(to: str = "", /, *, session: str = "", home: Path | str | None = Non
             *session*.
         session: The agent's name, which keeps its identity and claims across processes. Without
             one, each connection is a separate agent whose claims end with it.
-        home: The node's data directory; defaults to `MESH_HOME`, then to the user's default one.
+        home: The node's home; defaults to `MESH_HOME`, then to the user's default one.
 
     Raises:
         Precondition: On entry, if the node is not running or the file belongs to another program.

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 
 class Worknode(dict[str, Any]):
     """
-    A snapshot of one item in the shared tree, such as a task, project or document.
+    A snapshot of one item, such as a task, project or document.
 
     It has every key of `mesh show --json`, such as `node["fields"]` and `node["claim"]`.
     """
@@ -89,7 +89,7 @@ class Event(dict[str, Any]):
 
     @property
     def data(self) -> Any:
-        """The event's payload, such as a new item's type, changed field names or a new parent."""
+        """The event's payload, such as a new item's kind, changed field names or a new parent."""
         return self.get("data")
 
 

@@ -68,7 +68,7 @@ class Events:
 
 class Checkpoint:
     """
-    A reader's position (cursor) in the event stream, optionally persisted in a file.
+    A reader's cursor in the event stream, optionally persisted in a file.
 
     An event's cursor is saved when the next event is requested, so after a crash the event that was
     being handled is delivered again.

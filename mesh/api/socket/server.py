@@ -43,8 +43,7 @@ def bind_socket(home: Home) -> Iterator[socket.socket]:
     """
     Bind the node's Unix socket with mode 0600, and remove it when the block ends.
 
-    The caller must hold the lock on the node's data directory, *home*. Raises StorageError if the
-    socket cannot be created.
+    The caller must hold the lock on *home*. Raises StorageError if the socket cannot be created.
     """
     with _bound(home.prepare_socket_folder()) as listener:
         yield listener

@@ -48,7 +48,7 @@ def _matching(
     below = None if subtree == ROOT else tx.below(subtree)
     listed = args["skills"]
     skills = None if listed is None else {skill.strip() for skill in listed.split(",")}
-    # A task file has no completion checks (gates), so it has no validation tasks to offer.
+    # A task file has no gates, so it has no validation tasks to offer.
     for row in () if args["checks"] else tx.database.execute(statement, values):
         if below is not None and row["id"] not in below:
             continue
