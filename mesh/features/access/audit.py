@@ -83,7 +83,7 @@ async def _select_entries(
     context: Context, reference: str | None, limit: int
 ) -> tuple[str, str, list[int]]:
     """
-    Select the log entries to audit for a node, agent, entry id or tree item named by the user.
+    Select the log entries to audit for a node, agent, entry id or item named by the user.
 
     With no *reference*, select from the whole log. Return what kind of thing was named, its display
     name, and the row numbers of its latest *limit* entries, oldest first.
@@ -203,7 +203,7 @@ def _note(n: int, replica: Replica) -> str | None:
     Return the audit remark for a valid log entry that is a special case, or None.
 
     The cases are an entry that is not applied yet because its timestamp is in the future, and one
-    that was restored (adopted) after its author was revoked.
+    that was adopted after its author was revoked.
     """
     if n in replica.table.parked:
         return "its timestamp is in the future"

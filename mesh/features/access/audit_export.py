@@ -117,8 +117,8 @@ def _supporting_headers(replica: Replica, requested: Sequence[int]) -> list[int]
     Return the additional log entries whose signed headers an audit export must include.
 
     These are an author's other entries from the first exported one onwards. A verifier needs that
-    hash chain if the author's permissions were revoked, if its log has conflicting branches, or if
-    `mesh adopt` made exported entries valid again after a revocation.
+    hash chain if the author's permissions were revoked, if its log has forked, or if `mesh adopt`
+    made exported entries valid again after a revocation.
     """
     table, ledger = replica.table, replica.entry_store.ledger
     first: dict[NodeKey, int] = {}
@@ -144,9 +144,9 @@ def _origins(replica: Replica, requested: Sequence[int]) -> list[list[str | int]
     """
     Return the values from which the id of each item changed by exported entries was derived.
 
-    These are its parent at creation and a byte string (key) that is unique under that parent.
-    Ancestors are included, so that a verifier can check that each item is in a subtree that its
-    writer was permitted to change.
+    These are its parent at creation and a key that is unique under that parent. Ancestors are
+    included, so that a verifier can check that each item is in a subtree that its writer was
+    permitted to change.
     """
     births = replica.store.origins
     origins: dict[WorknodeId, list[str | int]] = {}

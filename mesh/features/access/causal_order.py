@@ -63,7 +63,7 @@ def _entry(replica: Replica, text: str) -> int:
     """
     Return the row number of the log entry that the user's *text* refers to.
 
-    *text* is a prefix of the entry's id, or names a tree item and means the last write to it.
+    *text* is a prefix of the entry's id, or names an item and means the last write to it.
     """
     if len(text) >= _DIGITS_MIN and set(text.lower()) <= set("0123456789abcdef"):
         for n in replica.table.starting_with(text.lower()):

@@ -31,7 +31,7 @@ _CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if n
 
 class GrantTerms(TypedDict, total=False):
     """
-    The readable contents of a permission grant: recipient, permissions, scope and expiry.
+    The readable contents of a grant: recipient, permissions, scope and expiry.
 
     These keys are omitted for a step in a delegation chain that is not a readable grant.
     """
@@ -112,7 +112,7 @@ def _link(context: Context, act: AuthorityEntry) -> ChainLink:
 
 def _caveat(key: int, value: object) -> str:
     """
-    Describe a restriction (caveat) on a grant in a few words, for display.
+    Describe a caveat on a grant in a few words, for display.
 
     A caveat that this version does not know makes the grant allow nothing, and is shown as such.
     """

@@ -1,4 +1,4 @@
-"""The `history` operation: every write to a tree item, including superseded and invalid ones."""
+"""The `history` operation: every write to an item, including superseded and invalid ones."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _VERBS: Final = {
 
 class Change(TypedDict):
     """
-    A description of one write to a tree item: the action, the field and the value.
+    A description of one write to an item: the action, the field and the value.
 
     `text` is present only if the write records the result of a task.
     """
@@ -60,7 +60,7 @@ class Change(TypedDict):
 
 class HistoryRow(Change):
     """
-    One change in a tree item's history, with its author, time and validity.
+    One change in an item's history, with its author, time and validity.
 
     `entry` is the id of its log entry, or None if the write is still buffered on this node.
     """
@@ -96,7 +96,7 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
 
 def _skipped(store: Store, worknode_id: WorknodeId) -> frozenset[tuple[object, ...]]:
     """
-    Return the moves of a tree item that had no effect because they would have formed a cycle.
+    Return the moves of an item that had no effect because they would have formed a cycle.
 
     Each is identified by the id of its log entry and its index within that entry.
     """
@@ -113,7 +113,7 @@ def _rows_of(
     n: int,
     skipped: frozenset[tuple[object, ...]],
 ) -> list[HistoryRow]:
-    """Return a history row for each operation in log entry *n* that changes the given tree item."""
+    """Return a history row for each operation in log entry *n* that changes the given item."""
     entry = replica.entry_store.read(n)
     data = data_of(entry)
     if data is None:

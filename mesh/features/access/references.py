@@ -1,4 +1,4 @@
-"""Short references to member nodes and tree items, for use in results."""
+"""Short references to members and items, for use in results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class MemberRef(TypedDict):
 
 
 class WorknodeRef(TypedDict):
-    """A reference to a tree item, such as a task, in a command's result: id, short id and title."""
+    """A reference to an item in a command's result: id, short id and title."""
 
     id: str
     short: str
@@ -26,7 +26,7 @@ class WorknodeRef(TypedDict):
 
 
 def worknode_ref(replica: Replica, worknode_id: WorknodeId) -> WorknodeRef:
-    """Return the id, short id and title of an existing tree item, for a command's result."""
+    """Return the id, short id and title of an existing item, for a command's result."""
     return {
         "id": id_text(worknode_id),
         "short": short_id(replica, worknode_id),

@@ -36,7 +36,7 @@ _DAY: Final = re.compile(r"\d{4}-\d\d-\d\d")
 
 class AuthorEntries(MemberRef):
     """
-    A node, and how many of its writes (log entries) a change of permissions affects.
+    A node, and how many of its entries a change of permissions affects.
 
     They become invalid when its permissions are revoked, or valid again with `mesh adopt`.
     """
@@ -46,9 +46,9 @@ class AuthorEntries(MemberRef):
 
 class Impact(TypedDict):
     """
-    The writes (log entries) that revoking permissions invalidates, and the items they changed.
+    The entries that revoking permissions invalidates, and the items they changed.
 
-    It also describes the reverse, when such writes are made valid again.
+    It also describes the reverse, when such entries are made valid again.
     """
 
     entries: int
@@ -58,7 +58,7 @@ class Impact(TypedDict):
 
 
 class Scope(TypedDict):
-    """The tree item, by id and title, to whose subtree a revocation of permissions is limited."""
+    """The item, by id and title, to whose subtree a revocation is limited."""
 
     id: str
     title: str
@@ -185,7 +185,7 @@ def _outdated(context: Context) -> list[MemberRef]:
 
 
 def _scoped_to(replica: Replica, target: Target, worknode_id: WorknodeId) -> Target:
-    """Narrow what is to be revoked to the grants whose scope is exactly the given tree item."""
+    """Narrow what is to be revoked to the grants whose scope is exactly the given item."""
     links = replica.entry_store.ledger.links
     authorities = ((leaf, links.acts[leaf].confers) for leaf in target.grants)
     scoped = tuple(
@@ -241,7 +241,7 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
 
 
 async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
-    """Summarize who wrote the given log entries, and which tree items those entries change."""
+    """Summarize who wrote the given log entries, and which items those entries change."""
     replica, label = context.node.replica, context.labels()
     by_author: dict[NodeKey, int] = {}
     nodes: dict[WorknodeId, None] = {}

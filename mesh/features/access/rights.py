@@ -19,7 +19,7 @@ EXPIRY_WARNING_MS: Final = 7 * 86_400_000
 
 
 class ExpiringGrant(TypedDict):
-    """A permission grant to or from this node that expires soon, and that no later one replaces."""
+    """A grant to or from this node that expires soon, and that no later one replaces."""
 
     holder: str
     paths: list[str]
@@ -43,8 +43,8 @@ def has_lost_permission(
     Whether the author of the log entry numbered *entry* has since lost its permission.
 
     That is so if the grant that authorized the entry is revoked or has expired by *at_ms*, and no
-    other grant gives the author's node one of *perms* on the tree item *worknode_id*. An agent
-    whose own grant was revoked does not fall back on its node's permissions.
+    other grant gives the author's node one of *perms* on *worknode_id*. An agent whose own grant
+    was revoked does not fall back on its node's permissions.
     """
     ledger = replica.entry_store.ledger
     author, leaf = replica.table.authors[entry], replica.table.leaves[entry]
@@ -65,7 +65,7 @@ def has_lost_permission(
 
 def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
     """
-    Yield the unrevoked permission grants to the node *member* that are valid at *at_ms*.
+    Yield the unrevoked grants to the node *member* that are valid at *at_ms*.
 
     Grants to individual agents on that node are excluded.
     """
@@ -75,7 +75,7 @@ def _grants(ledger: Ledger, member: NodeKey, at_ms: int) -> Iterator[Authority]:
 
 
 def expiring_grants(context: Context) -> list[ExpiringGrant]:
-    """Return the permission grants to or from this node that expire within a week, unreplaced."""
+    """Return the grants to or from this node that expire within a week, unreplaced."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
     ledger, expiring = replica.entry_store.ledger, []
     for member in ledger.members():

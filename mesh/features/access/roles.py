@@ -23,13 +23,13 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
 from mesh.worknode.text import iso, parse_duration
 
-#: Default permissions and lifetime of a grant for one Worknode, when no role is named.
+#: Default permissions and lifetime of a grant for one item, when no role is named.
 TASK_PERMS: Final = permissions.READ | permissions.WRITE
 TASK_TTL: Final = "1h"
 
 
 class RoleView(TypedDict):
-    """A role, which is a named set of permissions, as commands display it."""
+    """A role as commands display it."""
 
     name: str
     help: str

@@ -19,7 +19,7 @@ from mesh.worknode.reading import read_fields
 
 
 def ownership_filter(context: Context) -> Callable[[WorknodeId], bool]:
-    """Return a predicate for whether the caller has claimed a tree item or is assigned to it."""
+    """Return a predicate for whether the caller has claimed an item or is assigned to it."""
     replica, caller = context.node.replica, Caller.of(context)
     names = names_of(context, caller)
 

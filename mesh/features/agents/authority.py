@@ -14,7 +14,7 @@ _AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
 
 
 def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bool]:
-    """Return a predicate for whether the caller has all the permissions *perms* on a tree item."""
+    """Return a predicate for whether the caller has all the permissions *perms* on an item."""
     replica = context.node.replica
     grants = replica.writer.session_grants.candidates(
         session_id(context.session), context.node.now()

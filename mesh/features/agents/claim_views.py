@@ -111,7 +111,7 @@ def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
 
 
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
-    """Return the work submitted on a task for review or merge, unless rejected or superseded."""
+    """Return a task's delivery, unless rejected or superseded."""
     record = replica.store.worknodes.get(task_id)
     delivery = record and delivery_of(record, record.task_state(replica.store.order))
     return delivery if delivery and delivery.is_current else None
@@ -121,7 +121,7 @@ def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Ste
     """
     Return the claim of the agent that did the work for a task's result.
 
-    If a reviewer recorded the result, this is the claim of the agent that submitted the work.
+    If a reviewer recorded the result, this is the claim of the agent that delivered it.
     """
     state = replica.store.task_state(task_id)
     delivery = current_delivery(replica, task_id) if result is state.result else None

@@ -27,7 +27,7 @@ _PREFIX_CHARACTERS_MIN: Final = 4
 
 @frozen
 class Target:
-    """A node, agent or invitation named by a user, with the grants that revoking it would end."""
+    """A node, agent or ticket named by a user, with the grants that revoking it would end."""
 
     what: str
     name: str
@@ -39,7 +39,7 @@ class Target:
 
 def target_of(context: Context, reference: str) -> Target:
     """
-    Resolve a user's *reference* to the invitation, node or agent whose access is to be revoked.
+    Resolve a user's *reference* to the ticket, node or agent whose access is to be revoked.
 
     Raise an error if it is unknown or ambiguous, or has no grants to revoke.
     """
@@ -74,7 +74,7 @@ def target_of(context: Context, reference: str) -> Target:
 
 
 def _why_nothing_to_revoke(context: Context, target: Target) -> str:
-    """Explain why a node or agent has no permission grant that could be revoked."""
+    """Explain why a node or agent has no grant that could be revoked."""
     ledger = context.node.replica.entry_store.ledger
     if target.what == "agent":
         return (
@@ -185,6 +185,6 @@ def display_name(context: Context, peer_key: NodeKey) -> str:
 
 
 def issuer_names(context: Context, grants: Iterable[bytes]) -> str:
-    """Return the comma-separated names of the nodes that issued these permission grants."""
+    """Return the comma-separated names of the nodes that issued these grants."""
     acts = context.node.replica.entry_store.ledger.links.acts
     return ", ".join(sorted({display_name(context, acts[g].header.author) for g in grants}))

@@ -34,7 +34,7 @@ _CREDIT_PREFIX: Final = "_credited "
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the tree folder that contains all agent records, even if not yet created."""
+    """Return the id of the folder that contains all agent records, even if not yet created."""
     return folder_of(replica.store.root)
 
 
@@ -54,8 +54,8 @@ def agent_writes(
     """
     Return the writes that create or update the record of the local agent named *session*.
 
-    The record includes the agent's location label (*region*) and its OS *process*. There are no
-    writes if it is up to date.
+    The record includes the agent's *region* and its OS *process*. There are no writes if it is up
+    to date.
     """
     session_key = session_id(session)
     agent, parent = agent_of(replica, replica.author, session_key), folder(replica)
@@ -128,7 +128,7 @@ def region_of(replica: Readable, agent: WorknodeId) -> str:
 
 def cross_region_counts(replica: Readable) -> dict[str, Counter[str]]:
     """
-    Count the tasks that were meant for one site (region) but completed by agents at another.
+    Count the tasks that were meant for one region but completed by agents in another.
 
     The result is keyed by the agents' region, and then by the tasks'. Cost: O(agents).
     """

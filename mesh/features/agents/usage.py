@@ -184,7 +184,7 @@ class Run:
 
 
 def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
-    """Return agents' attempts at a task in order, excluding claims made to review or merge it."""
+    """Return agents' attempts at a task in order, excluding claims made to review or land it."""
     record = replica.store.worknodes.get(task_id)
     if record is None or not record.steps:
         return []

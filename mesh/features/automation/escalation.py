@@ -58,7 +58,7 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
     """
     Set who is notified, in order, when a subtree's task needs help; the last must be a person.
 
-    A user, an agent or an automation rule asks for that help by raising an alert.
+    A user, an agent or a trigger asks for that help by raising an alert.
     """
     replica = context.node.replica
     subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
@@ -83,10 +83,10 @@ async def show(context: Context, args: EscalationShowArgs) -> Escalations:
 
 def _view(context: Context, node: WorknodeId) -> Escalations:
     """
-    Describe who is notified when a task under a tree item needs help, and the open requests.
+    Describe who is notified when a task under an item needs help, and the open requests.
 
-    A request is an alert that a user, an agent or an automation rule raised, for example because a
-    deadline is near.
+    A request is an alert that a user, an agent or a trigger raised, for example because a deadline
+    is near.
     """
     replica = context.node.replica
     owner, steps = path_of(replica, node)

@@ -67,7 +67,7 @@ class _GrantEnds:
 
     def ended(self, node: Node, now_ms: int) -> list[WorknodeId]:
         """
-        Return the claimed tasks whose claimant's permission grant has expired or been revoked.
+        Return the claimed tasks whose claimant's grant has expired or been revoked.
 
         Only changed tasks are read, or all claimed ones after a new grant or revocation.
         """

@@ -46,7 +46,7 @@ _TAG_CHARACTERS: Final = 16
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """
-    Reject *writes* that change an automation rule (trigger) that the caller may not change.
+    Reject *writes* that change a trigger that the caller may not change.
 
     Return additional writes that record the API token used for a permitted change, and the owner's
     approval if the trigger starts a program.
@@ -107,9 +107,9 @@ def _reject_scoped_token(token: Token | None) -> None:
 
 def _require_owner(context: Context, trigger: Trigger | None) -> None:
     """
-    Raise `Denied` unless the caller may change an automation rule that starts a program.
+    Raise `Denied` unless the caller may change a trigger that starts a program.
 
-    Only the user of the machine that runs the program may. *trigger* is None for a new rule.
+    Only the user of the machine that runs the program may. *trigger* is None for a new one.
     """
     token, owner = context.token, context.node.node_key
     if trigger is not None and trigger.owner is not None:
@@ -127,7 +127,7 @@ def _require_owner(context: Context, trigger: Trigger | None) -> None:
 
 
 def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> bool:
-    """Whether an automation rule (trigger) was last changed using this API token."""
+    """Whether a trigger was last changed using this API token."""
     return (
         read_fields(replica, trigger_id).register(NS_PLAIN, _TOKEN)
         == token.digest[:_TAG_CHARACTERS]
@@ -135,7 +135,7 @@ def was_set_with(replica: Readable, trigger_id: WorknodeId, token: Token) -> boo
 
 
 def why_suspended(node: Node, trigger: Trigger) -> str | None:
-    """Explain why an automation rule (trigger) is suspended until resumed; None if it may fire."""
+    """Explain why a trigger is suspended until resumed; None if it may fire."""
     replica = node.replica
     expires_ms = read_fields(replica, trigger.node).register(NS_PLAIN, _TOKEN_EXPIRY)
     is_mine = bool(trigger.program) and trigger.owner == node.node_key
@@ -164,9 +164,9 @@ def _has_lost_grant(node: Node, trigger: Trigger) -> bool:
 
 def _was_archived(replica: Readable, trigger: Trigger) -> bool:
     """
-    Whether an automation rule or an ancestor was archived since the rule was last changed.
+    Whether a trigger or an ancestor was archived since the trigger was last changed.
 
-    Such a rule must not start running again merely because it is restored from the archive.
+    It must not start running again merely because it is restored from the archive.
     """
     store = replica.store
     lineage = {trigger.node, trigger.place, *ancestors_of(store, trigger.node)}

@@ -109,10 +109,10 @@ TEMPLATES: Final[Mapping[str, tuple[Mapping[str, Any], ...]]] = {
 
 def in_current_wording(stored: Any) -> Any:
     """
-    Update the built-in titles and messages in a stored automation rule to today's wording.
+    Update the built-in titles and messages in a stored trigger to today's wording.
 
-    Rules can be created from built-in presets (templates), whose texts were reworded between
-    versions. Comparing rules in this form avoids creating the same rule again after an upgrade.
+    Triggers can be created from built-in templates, whose texts were reworded between versions.
+    Comparing triggers in this form avoids creating the same one again after an upgrade.
     """
     if isinstance(stored, dict):
         return {key: in_current_wording(value) for key, value in stored.items()}
@@ -121,10 +121,10 @@ def in_current_wording(stored: Any) -> Any:
 
 def expand_template(name: str, args: TriggerAddArgs) -> list[TriggerAddArgs]:
     """
-    Expand a built-in template of automation rules into `mesh trigger add` arguments for each.
+    Expand a built-in template of triggers into `mesh trigger add` arguments for each.
 
     Raises:
-        UsageError: The template is unknown, or it has several rules and the user overrode an
+        UsageError: The template is unknown, or it has several triggers and the user overrode an
             argument.
     """
     rows = TEMPLATES.get(name)

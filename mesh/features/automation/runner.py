@@ -1,4 +1,4 @@
-"""The background loop that evaluates a node's automation rules and performs their actions."""
+"""The background loop that evaluates a node's controllers and performs their actions."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ LIVE_S: Final = 60.0
 
 
 async def run_controllers(node: Node) -> None:
-    """Evaluate the automation rules, such as triggers and escalations, until cancelled."""
+    """Evaluate the controllers, such as triggers and escalations, until cancelled."""
     runner = Runner(node)
 
     async def step() -> float | None:
@@ -47,10 +47,9 @@ async def run_controllers(node: Node) -> None:
 @define(eq=False)
 class Runner:
     """
-    Evaluates a node's automation rules, such as triggers, and performs the actions that are due.
+    Evaluates a node's controllers, such as triggers, and performs the actions that are due.
 
-    The objects that evaluate them (controllers) are recreated whenever the node's state is
-    reloaded.
+    The controllers are recreated whenever the node's state is reloaded.
     """
 
     node: Node
@@ -112,7 +111,7 @@ class Runner:
 
 def _start(node: Node, program: Program) -> None:
     """
-    Start the program of an automation rule under supervision, unless it was already started.
+    Start a trigger's program under supervision, unless it was already started.
 
     Raise `Precondition` if this node does not allow that program.
     """

@@ -52,7 +52,7 @@ _DERIVED: Final = frozenset({"failures"})
 
 
 class TriggerView(WorknodeRef):
-    """An automation rule (trigger) as displayed, with its next run and any reason it cannot run."""
+    """A trigger as displayed, with its next run and any reason it cannot run."""
 
     status: str | None
     path: str
@@ -67,13 +67,13 @@ class TriggerView(WorknodeRef):
 
 
 class AddedTrigger(TriggerView):
-    """An automation rule that `trigger add` created, or an identical one that already `existed`."""
+    """A trigger that `trigger add` created, or an identical one that already `existed`."""
 
     existed: bool
 
 
 class Firing(TypedDict):
-    """One predicted run of an automation rule, with the titles or commands it would produce."""
+    """One predicted run of a trigger, with the titles or commands it would produce."""
 
     at: str | None
     about: str | None
@@ -81,13 +81,13 @@ class Firing(TypedDict):
 
 
 class TriggerTest(TriggerView):
-    """The result of a dry run of an automation rule (trigger): the rule and its predicted runs."""
+    """The result of a dry run: the trigger and its predicted runs."""
 
     firings: list[Firing]
 
 
 async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[AddedTrigger]:
-    """Add a rule that acts on a schedule or event (a trigger), or all the rules of a template."""
+    """Add a trigger, or all the triggers of a template."""
     if args["template"] is None:
         return await _add(context, args)
     return [
@@ -98,7 +98,7 @@ async def add(context: Context, args: TriggerAddArgs) -> AddedTrigger | list[Add
 
 async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     """
-    Add one automation rule (trigger), or return an identical existing one.
+    Add one trigger, or return an identical existing one.
 
     This makes it safe to run a set-up script more than once.
     """
@@ -146,7 +146,7 @@ def _is_identical(
 
 
 def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """Parse and validate the schedule or condition on which an automation rule (trigger) runs."""
+    """Parse and validate the schedule or condition on which a trigger runs."""
     kind, text, where = args["type"], args["when"], args["where"]
     if not kind or not text:
         raise UsageError(
@@ -180,7 +180,7 @@ def _firing_fields(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
 
 
 async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
-    """Build the stored form of what an automation rule does: create a task, notify or escalate."""
+    """Build the stored form of what a trigger does: create a task, notify or escalate."""
     action: dict[str, Json] = {}
     if args["create"]:
         action["create"] = {"title": args["create"], "fields": dict(args["set"])}
@@ -204,7 +204,7 @@ async def _action(context: Context, args: TriggerAddArgs) -> dict[str, Json]:
 
 
 def _program(context: Context, args: TriggerAddArgs) -> dict[str, Json] | None:
-    """Parse the command and time limit of the program that an automation rule starts, if any."""
+    """Parse the command and time limit of the program that a trigger starts, if any."""
     if not args["spawn"]:
         return None
     try:
@@ -230,7 +230,7 @@ def _name(args: TriggerAddArgs) -> str:
 def _dry_run(
     context: Context, node: WorknodeId, parent: WorknodeId, fields: dict[str, Json]
 ) -> None:
-    """Simulate a new automation rule's action without writing, so that errors show at once."""
+    """Simulate a new trigger's action without writing, so that errors show at once."""
     now_ms = context.node.now().wall_ms
     trigger = Trigger(
         node,
@@ -248,11 +248,7 @@ def _dry_run(
 
 
 def all_triggers(context: Context) -> list[WorknodeId]:
-    """
-    Return the ids of all automation rules (triggers) that are not archived.
-
-    Cost: O(unfinished tree items).
-    """
+    """Return the ids of all triggers that are not archived. Cost: O(unfinished items)."""
     store = context.node.replica.store
     return find_below(store, store.root, lambda node: kind_of(store, node) == KIND)
 
@@ -262,7 +258,7 @@ async def list_(context: Context, _: TriggerListArgs) -> list[TriggerView]:
 
 
 def _view(context: Context, node: WorknodeId) -> TriggerView:
-    """Describe an automation rule (trigger) for output, with its next run if that is scheduled."""
+    """Describe a trigger for output, with its next run if that is scheduled."""
     replica = context.node.replica
     view, trigger = context.view(node), read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -302,7 +298,7 @@ def _resolve(context: Context, name: str) -> WorknodeId:
 
 
 async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
-    """Show when an automation rule (trigger) would run and what it would do, without running it."""
+    """Show when a trigger would run and what it would do, without running it."""
     replica, node = context.node.replica, _resolve(context, args["node"])
     trigger = read_trigger(replica, node, is_any=True)
     assert trigger is not None, "it was looked up as one"
@@ -323,7 +319,7 @@ async def test(context: Context, args: TriggerTestArgs) -> TriggerTest:
 
 
 def _causes(context: Context, trigger: Trigger) -> Iterator[Cause]:
-    """Yield what would make an automation rule run: its next scheduled times, or matching items."""
+    """Yield what would make a trigger run: its next scheduled times, or matching items."""
     now_ms, replica = context.node.now().wall_ms, context.node.replica
     if trigger.type == "cron":
         at_ms = now_ms
@@ -352,7 +348,7 @@ async def pause(context: Context, args: TriggerPauseArgs) -> TriggerView:
 
 
 async def resume(context: Context, args: TriggerResumeArgs) -> TriggerView:
-    """Resume a paused automation rule (trigger). Runs missed while it was paused are skipped."""
+    """Resume a paused trigger. Runs missed while it was paused are skipped."""
     return await _set_status(context, args["node"], "enabled")
 
 
@@ -372,7 +368,7 @@ async def _set_status(context: Context, name: str, status: str) -> TriggerView:
 
 
 async def remove(context: Context, args: TriggerRemoveArgs) -> TriggerView:
-    """Archive an automation rule (trigger), together with the messages that it has sent."""
+    """Archive a trigger, together with the messages that it has sent."""
     node = _resolve(context, args["node"])
     await archive(context, {"node": id_text(node)})
     return _view(context, node)

@@ -44,7 +44,7 @@ _ORPHANS_LISTED_MAX: Final = 3
 
 
 class Orphans(TypedDict):
-    """The number of tree items that were added under an archived parent, and the first few."""
+    """The number of items that were added under an archived parent, and the first few."""
 
     count: int
     worknodes: list[WorknodeRef]
@@ -73,7 +73,7 @@ class SyncResult(TypedDict):
 
 class InviteResult(TypedDict):
     """
-    The result of `mesh invite`: single-use invitations (tickets) with which nodes can join.
+    The result of `mesh invite`: single-use tickets.
 
     `ticket` is the first of `tickets`.
     """
@@ -138,7 +138,7 @@ def unsent(context: Context) -> int:
 
 
 def _orphans(context: Context) -> Orphans:
-    """Count the tree items added under an already archived parent, and list the first few."""
+    """Count the items added under an already archived parent, and list the first few."""
     replica, orphans = context.node.replica, context.node.astray.find()
     listed = [worknode_ref(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
     return {"count": len(orphans), "worknodes": listed}
@@ -276,10 +276,10 @@ async def _ticket(
     addresses: tuple[Address, ...],
 ) -> str:
     """
-    Create and encode an invitation (ticket) with which one new node can join with *role*.
+    Create and encode a ticket with which one new node can join with *role*.
 
-    Each invitation has its own temporary key, because two nodes that signed with the same key would
-    produce conflicting log entries.
+    Each ticket has its own temporary key, because two nodes that signed with the same key would
+    fork its log.
     """
     node = context.node
     seed = os.urandom(SEED_BYTES)

@@ -93,7 +93,7 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
 
 
 def _recovery_signer(replica: Replica, code: str) -> SeedSigner:
-    """Derive a signing key from *code*, and check that it may replace the mesh creator's key."""
+    """Derive a signing key from *code*, and check that it may replace the founder's key."""
     genesis = replica.entry_store.ledger.genesis
     assert genesis is not None, "a running node has the genesis entry"
     if not any(genesis.recovery):

@@ -57,7 +57,7 @@ class Brief(TaskHistory):
     Attributes:
         fixes: The recorded fixes for its failures, or for an error that it describes.
         file_rules: What the plans above it allow, in sentences.
-        delivered: The result of its pending delivery.
+        delivered: The result of its delivery.
         planning: Set if it is a goal.
     """
 

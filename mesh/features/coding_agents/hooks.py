@@ -141,7 +141,7 @@ def _subagent_response(state: _SessionState, subagent: str, moment: str) -> Hook
 
 async def _plan_violation(context: Context, args: HookArgs) -> str:
     """
-    Return why the rules on which files a task may change (the plan) forbid this edit.
+    Return why a plan forbids this edit.
 
     The result is empty if the edit is allowed. Unlike other notices, it is repeated on every try.
     """

@@ -57,7 +57,7 @@ MembraneRules = TypedDict(
 
 
 class MembraneView(MembraneRules):
-    """The rules of an event filter (membrane), with the path of the subtree it applies to."""
+    """The rules of a membrane, with the path of the subtree it applies to."""
 
     of: str
 
@@ -65,7 +65,7 @@ class MembraneView(MembraneRules):
 @frozen
 class Membrane:
     """
-    The rules of one membrane, a filter on the events that leave or enter a subtree.
+    The rules of one membrane.
 
     `passes` holds event type patterns. `renames` maps a type to its outside name, and `accepts`
     maps a type to the fields that its data must have.
@@ -80,7 +80,7 @@ class Membrane:
     accepts: dict[str, tuple[str, ...]]
 
     def as_json(self) -> MembraneRules:
-        """Return the event filter's rules in the JSON form in which they are stored."""
+        """Return the membrane's rules in the JSON form in which they are stored."""
         return {
             "version": self.version,
             "pass": list(self.passes),
@@ -93,10 +93,9 @@ class Membrane:
 
 def membrane_at(replica: Readable, subtree: WorknodeId) -> Membrane | None:
     """
-    Return the event filter (membrane) set on the root item of *subtree*, or None.
+    Return the membrane set on the root item of *subtree*, or None.
 
-    A swarm (an item that groups tasks) without one gets a default filter. Malformed rules are
-    ignored.
+    A swarm without one gets a default membrane. Malformed rules are ignored.
     """
     match to_json(read_fields(replica, subtree).register(NS_PLAN, FIELD)):
         case {
@@ -126,7 +125,7 @@ def membrane_at(replica: Readable, subtree: WorknodeId) -> Membrane | None:
 def _between(
     replica: Readable, worknode_id: WorknodeId, under: WorknodeId | None
 ) -> Iterator[Membrane]:
-    """Yield the event filters on an item and its ancestors below *under*, innermost first."""
+    """Yield the membranes on an item and its ancestors below *under*, innermost first."""
     for subtree in (worknode_id, *ancestors_of(replica.store, worknode_id)):
         if subtree in {under, replica.store.root}:
             return
@@ -141,9 +140,9 @@ def filter_outbound(
     context: Context, event: Event, view: EventView, under: WorknodeId | None
 ) -> EventView | None:
     """
-    Apply the event filters between an event's item and a subscriber to the subtree *under*.
+    Apply the membranes between an event's item and a subscriber to the subtree *under*.
 
-    Returns the event, possibly renamed or with fields removed, or None if a filter blocks it.
+    Returns the event, possibly renamed or with fields removed, or None if a membrane blocks it.
     """
     replica = context.node.replica
     subject, outbound = event.node, view.copy()
@@ -200,7 +199,7 @@ def _emitted(replica: Readable, worknode_id: WorknodeId) -> tuple[WorknodeId, st
 
 def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) -> None:
     """
-    Refuse a custom event unless the event filters on *about* and its ancestors accept it.
+    Refuse a custom event unless the membranes on *about* and its ancestors accept it.
 
     Raises:
         Precondition: The event type is not accepted, or a required data field is missing.
@@ -229,7 +228,7 @@ def check_inbound(context: Context, about: WorknodeId, name: str, data: Json) ->
 
 
 async def set_(context: Context, args: MembraneSetArgs) -> MembraneView:
-    """Replace the event filter (membrane) of a subtree and increment the filter's version."""
+    """Replace the membrane of a subtree and increment its version."""
     replica, subtree = context.node.replica, resolve(context.node.replica, args["node"])
     if subtree == replica.store.root:
         raise UsageError(
@@ -267,7 +266,7 @@ def _view(context: Context, membrane: Membrane) -> MembraneView:
 
 
 async def show(context: Context, args: MembraneShowArgs) -> list[MembraneView]:
-    """List the event filters (membranes) on an item and its ancestors, innermost first."""
+    """List the membranes on an item and its ancestors, innermost first."""
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     return [_view(context, membrane) for membrane in _between(replica, worknode_id, None)]

@@ -110,8 +110,8 @@ async def _match(context: Context, issues: list[Issue], folder: WorknodeId) -> l
     """
     Recognize which records that have no id in their file were already imported into *folder*.
 
-    They are matched by title and field values. Each match gets the identifier (key) that the
-    earlier import gave it, so that the item is updated rather than duplicated.
+    They are matched by title and field values. Each match gets the key that the earlier import gave
+    it, so that the item is updated rather than duplicated.
     """
     await context.node.settled()
     replica = context.node.replica

@@ -37,7 +37,7 @@ class Fingerprint:
     """
     What is compared to recognize a record that was imported before.
 
-    That is its import identifier (key), its title and the hashes of its fields.
+    That is its key, its title and the hashes of its fields.
     """
 
     key: str
@@ -111,7 +111,7 @@ def _text(value: Value) -> str:
 
 def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> list[Issue]:
     """
-    Give each record without an id the identifier (key) of its match from an earlier import.
+    Give each record without an id the key of its match from an earlier import.
 
     A record without a match gets an unused key. This keeps a repeated import from creating
     duplicates.

@@ -388,7 +388,7 @@ def plan_import(
 
     Args:
         replica: The local state, which is read while the batches are produced.
-        registry: The item types that this mesh defines.
+        registry: The kinds that this mesh defines.
         records: The issues, in file order.
         under: The parent of the import folder. Another parent makes a separate import.
         skipped: The lines that the parser left out, for the report.

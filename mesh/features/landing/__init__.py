@@ -1,8 +1,7 @@
 """
-The replicated side of landing (merging a task's commit). The git commands are in `mesh.worker.git`.
+The replicated side of landing. The git commands are in `mesh.worker.git`.
 
 A worker records the target branch (`_land`) and its commits (`_change`) on the task. The task then
-stays in the stage `landing` until a lander, the process that merges commits, records the merge
-(`_landed`) or rejects the commit. Any member can write these registers, so `records` validates them
-before they reach a command line.
+stays in the stage `landing` until a lander records the merge (`_landed`) or rejects the commit. Any
+member can write these registers, so `records` validates them before they reach a command line.
 """

@@ -1,4 +1,4 @@
-"""Disk usage of a node's data directory (home), by category, and its growth rate."""
+"""Disk usage of a node's home, by category, and its growth rate."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _TABLES: Final = {
 
 class DiskUsage(TypedDict):
     """
-    The size of a node's data directory in bytes: in total, by category and per log entry.
+    The size of a node's home in bytes: in total, by category and per log entry.
 
     `a_day` is the estimated growth in bytes per day.
     """
@@ -54,7 +54,7 @@ class _TableSizes:
 
 async def disk(node: Node) -> DiskUsage:
     """
-    Measure the disk usage of a node's data directory.
+    Measure the disk usage of a node's home.
 
     `a_day`, the growth in bytes per day, is None until there is enough history to estimate it.
     """
@@ -90,7 +90,7 @@ def _database(path: Path) -> dict[str, int]:
 
 
 def _files(home: Path) -> dict[str, int]:
-    """Return the total size of the files in a node's data directory, by category."""
+    """Return the total size of the files in a node's home, by category."""
     by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0, "index": 0}
     for path in home.rglob("*"):
         try:

@@ -41,7 +41,7 @@ class NodeStats(TypedDict):
 
 
 class MeshStats(TypedDict):
-    """One node's counts of cluster members, peer connections, log entries and queued inputs."""
+    """One node's counts of members, peer connections, log entries and queued inputs."""
 
     members: int
     peers: int

@@ -70,7 +70,7 @@ class BudgetView(TypedDict):
 
 
 class RecordedUsage(WorknodeRef):
-    """A task, and the LLM tokens, cost and time recorded for one run (attempt) of it."""
+    """A task, and the LLM tokens, cost and time recorded for one attempt at it."""
 
     attempt: int
     usage: Usage
@@ -225,9 +225,9 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
 
 async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
     """
-    Record the LLM tokens, cost and time of one run (attempt) of a task on this node.
+    Record the LLM tokens, cost and time of one attempt at a task on this node.
 
-    The figures are totals for the run, so repeating a report changes nothing.
+    The figures are totals for the attempt, so repeating a report changes nothing.
     """
     task_id = resolve(context.node.replica, args["node"])
     attempt = _own_attempt(context, task_id, args["attempt"])

@@ -1,9 +1,9 @@
 """
-Gates (checks that a task must pass): defining them, and finding those that apply to a task.
+Gates: defining them, and finding those that apply to a task.
 
-`mesh.features.tasks.review` runs a submitted result (delivery) through them, and `transitions`
-keeps other writes from bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that
-may only work can neither change a gate nor approve a result.
+`mesh.features.tasks.review` runs a delivery through them, and `transitions` keeps other writes from
+bypassing them. Gates need PLAN and verdicts need APPROVE, so a member that may only work can
+neither change a gate nor approve a result.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _GATED: Final = Where("gates IS NOT NULL") | (
 
 class NamedGate(GateRules):
     """
-    A named set of conditions (a gate) that a task must meet before it is completed.
+    A gate with its name.
 
     Examples are a passing test command, a minimum test coverage and approval by a person.
     """
@@ -61,13 +61,13 @@ class NamedGate(GateRules):
 
 
 class GateView(NamedGate):
-    """A check (gate) that tasks must pass; `of` is the path of the item that defines it."""
+    """A gate as displayed; `of` is the path of the item that defines it."""
 
     of: str
 
 
 class GateList(TypedDict):
-    """The checks (gates) that tasks must pass, and the tasks completed without passing them."""
+    """The gates, and the tasks completed without passing them."""
 
     gates: list[GateView]
     unattested: list[WorknodeRef]
@@ -75,9 +75,9 @@ class GateList(TypedDict):
 
 def gates_of(context: Context, task_id: WorknodeId) -> list[Gate]:
     """
-    Return the checks (gates) that a task must pass before it is completed.
+    Return the gates that a task must pass before it is completed.
 
-    A task that exists only to run another task's checks has none of its own.
+    A task that exists only to run another task's gates has none of its own.
     """
     store = context.node.replica.store
     gates = [] if checked_task(store, task_id) else gates_over(store, task_id)
@@ -93,9 +93,9 @@ def review_gates(context: Context, task_id: WorknodeId) -> list[str]:
 
 def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) -> list[Gate]:
     """
-    Return the required checks (gates) that apply to the task whose JSON form is *view*.
+    Return the gates that apply to the task whose JSON form is *view*.
 
-    A check applies if it has no `where` filter, or if the task matches that filter.
+    A gate applies if it has no `where` filter, or if the task matches that filter.
     """
     parsing = parse_context(context)
     return [
@@ -106,12 +106,12 @@ def matching(context: Context, gates: Iterable[Gate], view: Mapping[str, Json]) 
 
 
 def required_verdicts(gates: Iterable[Gate]) -> set[Verdict]:
-    """Return the approvals (automated, human or both) that these task checks require."""
+    """Return the approvals (automated, human or both) that these gates require."""
     return {name for gate in gates for name in verdicts_required_by(gate)}
 
 
 def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) -> set[Verdict]:
-    """Return the approvals (automated or human) that a task's submitted result still needs."""
+    """Return the approvals (automated or human) that a task's delivery still needs."""
     record = context.node.replica.store.worknodes[task_id]
     if "needs" in delivery.document or verdict_on(record, OVERRIDE, delivery.document):
         return set(delivery.missing)
@@ -121,7 +121,7 @@ def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) 
 
 
 def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
-    """Return whether the caller submitted the task's result that is now under review."""
+    """Return whether the task's delivery is the caller's own."""
     replica, caller = context.node.replica, Caller.of(context)
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.author_of(delivery.dot) != caller.author:
@@ -142,7 +142,7 @@ def _subtree(context: Context, on: str | None) -> WorknodeId:
 
 
 async def add(context: Context, args: GateAddArgs) -> GateView:
-    """Define a check (gate) that a subtree's tasks must pass, replacing any of the same name."""
+    """Define a gate that a subtree's tasks must pass, replacing any of the same name."""
     subtree, name = _subtree(context, args["on"]), args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
@@ -204,9 +204,9 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
 
 async def list_(context: Context, args: GateListArgs) -> GateList:
     """
-    List the required checks (gates) defined on an item, its ancestors and its descendants.
+    List the gates defined on an item, its ancestors and its descendants.
 
-    Also list the tasks below the item that were completed without passing their checks.
+    Also list the tasks below the item that were completed without passing their gates.
     """
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     gates, unattested = gates_over(replica.store, subtree), []

@@ -65,18 +65,14 @@ _NONCE: Final = b"worknode-mesh plan violation"
 
 
 class ScopeView(TypedDict):
-    """
-    The glob patterns of the files that may be changed by one agent or in one project phase.
-
-    Phases are user-defined steps, such as `design` and `build`; one is current at a time.
-    """
+    """The glob patterns of the files that may be changed by one agent or in one phase."""
 
     name: str
     files: list[str]
 
 
 class PlanView(TypedDict):
-    """A plan (rules on which files tasks may change) as JSON; `of` is its subtree's path."""
+    """A plan as JSON; `of` is its subtree's path."""
 
     id: str
     short: str
@@ -103,11 +99,7 @@ class CheckedPath(TypedDict):
 
 @frozen
 class Scope:
-    """
-    The glob patterns of the files that may be changed by one agent or in one project phase.
-
-    Phases are user-defined steps, such as `design` and `build`; one is current at a time.
-    """
+    """The glob patterns of the files that may be changed by one agent or in one phase."""
 
     name: str
     files: tuple[str, ...]
@@ -115,12 +107,7 @@ class Scope:
 
 @frozen
 class Plan:
-    """
-    Rules on which files the tasks of a subtree may change, per agent and per project phase.
-
-    Phases are user-defined, ordered steps such as `design` and `build`, each with its own file
-    patterns. `phase` is the current one.
-    """
+    """A subtree's plan. Its phases are ordered, and `phase` is the current one."""
 
     id: WorknodeId
     phase: str
@@ -134,11 +121,9 @@ class Plan:
 
     def postpones(self, labels: Collection[object]) -> bool:
         """
-        Return whether a task must wait because it belongs to a later step of the project.
+        Return whether a task must wait because its *labels* name a later phase.
 
-        The steps (phases), such as `design` and `build`, are ordered, and a task names its own in
-        *labels*. It waits only if the plan moves to the next step by itself, once the current
-        step's tasks are finished.
+        It waits only if the plan advances by itself, once the current phase's tasks are finished.
         """
         names = [scope.name for scope in self.phases]
         own = [index for index, name in enumerate(names) if name in labels]
@@ -148,9 +133,8 @@ class Plan:
         """
         Return why an agent known by these *names* may not change the file *path*; "" if it may.
 
-        Each step (phase) of the project, such as `design` or `build`, lists the files that may be
-        changed during it. With *is_committed*, the change is already in git, so the files of
-        earlier steps are accepted too.
+        With *is_committed*, the change is already in git, so the files of earlier phases are
+        accepted too.
         """
         position = next(
             (index for index, scope in enumerate(self.phases) if scope.name == self.phase), None
@@ -176,7 +160,7 @@ class Plan:
 
 def plan_at(replica: Readable, subtree: WorknodeId, *, is_any: bool = False) -> Plan | None:
     """
-    Return the rules on which files tasks may change (the plan) set on *subtree* itself.
+    Return the plan set on *subtree* itself.
 
     Returns None if there is no plan, or if it has been ended and *is_any* is false.
     """
@@ -205,7 +189,7 @@ def _current_phase(
     replica: Readable, subtree: WorknodeId, phases: Sequence[Scope], start: str
 ) -> str:
     """
-    Return the first project step (phase), from *start* on, whose tasks are not all finished.
+    Return the first phase, from *start* on, whose tasks are not all finished.
 
     A task belongs to a phase, such as `build`, if it has that name as a label. A phase with no
     tasks yet is unfinished. Cost: O(open tasks).
@@ -243,11 +227,7 @@ def _scopes(stored: Json) -> tuple[Scope, ...]:
 
 
 def plans_over(replica: Readable, target_id: WorknodeId) -> Iterator[Plan]:
-    """
-    Yield the rules on which files tasks may change (plans) of an item and its ancestors.
-
-    The nearest comes first. All of them must be obeyed.
-    """
+    """Yield the plans of an item and its ancestors, nearest first. All of them must be obeyed."""
     for ancestor in (target_id, *ancestors_of(replica.store, target_id)):
         if (plan := plan_at(replica, ancestor)) is not None:
             yield plan
@@ -332,7 +312,7 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> Non
     """
     Store an alert that an agent tried to change a file outside those that *plan* allows.
 
-    There is at most one alert per agent, file and project step (phase), such as `build`.
+    There is at most one alert per agent, file and phase.
     """
     replica, agent = context.node.replica, caller_name(context)
     folder = folder_named(replica.store, ALERTS)
@@ -356,7 +336,7 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> Non
 
 
 def may_plan(context: Context) -> bool:
-    """Whether this node may set project rules (the PLAN permission) on at least one subtree."""
+    """Whether this node has the PLAN permission on at least one subtree."""
     entries, own_key_ = context.node.replica.entry_store, context.node.node_key
     if entries.ledger.is_current_root(own_key_):
         return True
@@ -388,7 +368,7 @@ def _subtree(context: Context, on: str | None) -> WorknodeId:
 
 
 async def add(context: Context, args: PlanAddArgs) -> PlanView:
-    """Set the rules on which files a subtree's tasks may change, replacing any earlier ones."""
+    """Set a subtree's plan, replacing any earlier one."""
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
@@ -448,11 +428,7 @@ def _read_scope(text: str) -> ScopeView:
 
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
-    """
-    List the rules on which files tasks may change (plans) of an item and its ancestors.
-
-    The nearest comes first.
-    """
+    """List the plans of an item and its ancestors, nearest first."""
     replica, target_id = context.node.replica, _subtree(context, args["on"])
     ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
@@ -481,12 +457,7 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
 
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
-    """
-    Move a project to another of its steps (phases), such as from `design` to `build`.
-
-    The project's plan lists the files that tasks may change in each step. The name `end` ends the
-    plan, and with it those restrictions.
-    """
+    """Move a plan to another of its phases. The name `end` ends the plan."""
     replica, subtree = context.node.replica, _subtree(context, args["on"])
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
@@ -511,12 +482,7 @@ async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
 
 
 async def check(context: Context, args: PlanCheckArgs) -> list[CheckedPath]:
-    """
-    Check that the caller's tasks are allowed to change these files.
-
-    A plan on a task or its ancestors can list the allowed files, per agent and for the project's
-    current step (phase), such as `design` or `build`.
-    """
+    """Check that the plans of the caller's tasks allow them to change these files."""
     task = resolve(context.node.replica, args["on"]) if args["on"] else None
     folder = args["folder"] or "/"
     files = {path: in_repository(folder, path) for path in args["paths"]}

@@ -19,11 +19,11 @@ from mesh.worknode.view import kind_of
 
 def check_quota(context: Context, parent: WorknodeId, kind: str) -> None:
     """
-    Refuse a new item below *parent* if a task group (swarm) above it would exceed a limit.
+    Refuse a new item below *parent* if a swarm above it would exceed a limit.
 
     Raises:
-        BackPressure: The group already has its maximum number of open tasks.
-        Precondition: The item would be nested deeper than the group allows.
+        BackPressure: The swarm already has its maximum number of open tasks.
+        Precondition: The item would be nested deeper than the swarm allows.
     """
     store = context.node.replica.store
     for depth, swarm in enumerate([parent, *ancestors_of(store, parent)], 1):

@@ -65,9 +65,9 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """
     Refuse writes that would complete or release a task without meeting its requirements.
 
-    A task may have to pass checks, change only certain files, have its commit merged, or be ended
-    only by the agent that claimed it. Returns audit records to add to the batch if an authorized
-    person exempts tasks from checks or file restrictions.
+    A task may have to pass gates, obey plans, land, or be ended only by the agent that claimed it.
+    Returns audit records to add to the batch if an authorized person exempts tasks from gates or
+    plans.
     """
     store = context.node.replica.store
     by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
@@ -92,8 +92,8 @@ def _check_task(
     """
     Refuse writes that would complete or release one task without meeting its requirements.
 
-    Examples are required checks and the merge of its commit. *ended* holds every task for which the
-    same batch writes a result.
+    Examples are gates and landing. *ended* holds every task for which the same batch writes a
+    result.
     """
     registers = {
         (write.ns, write.name): write.value for write in batch if isinstance(write, SetRegister)
@@ -119,7 +119,7 @@ def _check_task(
 
 
 def _reject_new_gates(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> None:
-    """Refuse a batch that both completes a task and makes a new required check apply to it."""
+    """Refuse a batch that both completes a task and makes a new gate apply to it."""
     replica = context.node.replica
     edits = [write for write in batch if isinstance(write, SetRegister | AddToSet | RemoveFromSet)]
     gates = [gate for gate in gates_over(replica.store, task_id) if gate.rules.get("where")]
@@ -145,11 +145,11 @@ def _check_completion(
     context: Context, task_id: WorknodeId, written: set[_Register], ended: set[WorknodeId]
 ) -> None:
     """
-    Refuse to complete a task whose checks, approval or git merge are still outstanding.
+    Refuse to complete a task whose gates, approval or landing are still outstanding.
 
-    A task that must never run twice can also be completed only by the agent that claimed it.
-    *written* holds the task's fields that the same batch sets, which may supply an approval.
-    *ended* holds every task for which the batch writes a result.
+    An exclusive task can also be completed only by the agent that claimed it. *written* holds the
+    task's fields that the same batch sets, which may supply an approval. *ended* holds every task
+    for which the batch writes a result.
     """
     replica = context.node.replica
     store, short = replica.store, short_id(replica, task_id)
@@ -217,8 +217,8 @@ def _check_holder(context: Context, task_id: WorknodeId) -> None:
     """
     Require the APPROVE permission to end another agent's claim on a restricted task.
 
-    A task is restricted if it must never run twice, if its work must be reviewed or merged, or if
-    it may change only certain files.
+    A task is restricted if it is exclusive, if its work must be reviewed or merged, or if it may
+    change only certain files.
     """
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
@@ -297,11 +297,10 @@ def _check_budgets(context: Context, target: WorknodeId, batch: Sequence[Write])
 
 def _lifted_rules(context: Context, target: WorknodeId, batch: Sequence[Write]) -> list[str]:
     """
-    Name the rules that would no longer apply to open tasks after the writes in *batch*.
+    Name the gates and plans that would no longer apply to open tasks after the writes in *batch*.
 
-    A rule requires a check before completion, or restricts which files a task may change. Moving
-    *target* can take it and its descendants out of a rule's subtree, and editing it can make it
-    stop matching a rule's filter.
+    Moving *target* can take it and its descendants out of a gate's or plan's subtree, and editing
+    it can make it stop matching a gate's filter.
     """
     replica = context.node.replica
     store = replica.store
@@ -362,10 +361,9 @@ def _edited(
 
 def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> Write:
     """
-    Return the write that records who exempted a task from the rules named in *lifted*.
+    Return the write that records who exempted a task from the gates and plans in *lifted*.
 
-    These are checks that it had to pass, or restrictions on which files it may change. Raises
-    Denied unless the caller is a person with the APPROVE or PLAN permission.
+    Raises Denied unless the caller is a person with the APPROVE or PLAN permission.
     """
     namespaces = {NS_APPROVAL: APPROVE, NS_PLAN: PLAN}
     namespace = next(

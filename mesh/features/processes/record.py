@@ -36,7 +36,7 @@ _FIELDS: Final = (
 
 @frozen
 class ProcessRecord:
-    """The replicated state of one supervised OS process, as its node last published it."""
+    """The replicated state of one supervised process, as its node last published it."""
 
     worknode: WorknodeId
     node: NodeKey
@@ -55,13 +55,13 @@ class ProcessRecord:
 
 
 def folder(replica: Readable) -> WorknodeId:
-    """Return the id of the tree item that groups all process records, even if not yet created."""
+    """Return the id of the item that groups all process records, even if not yet created."""
     return folder_named(replica.store, PROCESSES)
 
 
 def worknode_of(replica: Replica, name: str, author: NodeKey) -> WorknodeId:
     """
-    Return the id of the tree item that stores a supervised OS process's replicated state.
+    Return the id of the item that stores a supervised process's replicated state.
 
     The process is the one called *name* on the node whose public key is *author*.
     """

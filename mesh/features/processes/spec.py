@@ -1,5 +1,5 @@
 """
-Process specifications and their state, saved in the node's data directory across restarts.
+Process specifications and their state, saved in the node's home across restarts.
 
 The file contains the unmasked command and environment, so it is as private as the node's key.
 `mesh.features.processes.record` defines what is published to the mesh.

@@ -9,7 +9,7 @@ from mesh.operations.context import Context
 
 
 class Heartbeat(TypedDict):
-    """A peer's location label (region), its last heartbeat's age, and whether it seems alive."""
+    """A peer's region, its last heartbeat's age, and whether it seems alive."""
 
     node_id: str
     name: str

@@ -69,7 +69,7 @@ _BRIEF_TITLE_CHARACTERS: Final = 120
 
 
 class BriefRow(TypedDict):
-    """An item in the compact `--brief` listing; `stage` is a task's state, else the item type."""
+    """An item in the compact `--brief` listing; `stage` is a task's state, else the kind."""
 
     short: str
     title: str
@@ -85,7 +85,7 @@ class Brief(TypedDict):
 
 
 class WorknodeRef(TypedDict):
-    """A reference to a tree item in a JSON response: its id, abbreviated id and title."""
+    """A reference to an item in a JSON response: its id, abbreviated id and title."""
 
     id: str
     short: str
@@ -287,7 +287,7 @@ def _among(column: str, values: Sequence[object]) -> Where:
 
 
 def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
-    """Return the id, abbreviated id and title of a tree item, for use in a JSON response."""
+    """Return the id, abbreviated id and title of an item, for use in a JSON response."""
     return {
         "id": id_text(worknode_id),
         "short": short_id(replica, worknode_id),
@@ -303,7 +303,7 @@ def columns_of(names: str | None, parsing: ParseContext) -> list[FieldRef]:
 
 
 def parse_context(context: Context) -> ParseContext:
-    """Return what parsing user input needs: item types, the time, and item lookup by name."""
+    """Return what parsing user input needs: kinds, the time, and item lookup by name."""
     replica = context.node.replica
     return ParseContext(
         registry=KindRegistry.from_store(replica.store),
@@ -318,7 +318,7 @@ ItemFilter = Callable[[WorknodeId], bool]
 
 
 def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter | None:
-    """Return a cheap test of an item's type, status and owner; None if *query* needs none."""
+    """Return a cheap test of an item's kind, status and owner; None if *query* needs none."""
     kinds, statuses = parsing.registry, any_of(query.status)
     names = {kinds.canonical_name(kind) for kind in any_of(query.kind) if kind}
     is_mine = ownership_filter(context) if query.mine else None
@@ -399,7 +399,7 @@ def _select_fields(view: Mapping[str, Json], columns: list[FieldRef]) -> ChosenF
 
 
 def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
-    """Raise UsageError if a query that found nothing names an unknown item type or status."""
+    """Raise UsageError if a query that found nothing names an unknown kind or status."""
     kinds = any_of(query.kind)
     for kind in kinds:
         registry.known(kind)

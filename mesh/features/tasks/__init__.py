@@ -3,8 +3,7 @@ The task lifecycle: offering, claiming, finishing and reviewing tasks.
 
 `eligibility` decides what a caller may start, and `ready` lists it. `claims` writes the claim, and
 `claim_reaper` ends the claims of dead processes. `completion` writes the result. If the task has
-gates or must be merged, the result is only submitted (a delivery), and `review` then accepts or
-rejects it.
+gates or must land, the result is only a delivery, and `review` then accepts or rejects it.
 
 These modules only decide what to write. Who holds a task is derived from the log by
 `mesh.worknode.task_state`, identically on every replica.

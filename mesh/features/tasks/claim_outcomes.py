@@ -103,8 +103,8 @@ async def end_unfinished(context: Context, task: WorknodeId, *, failure: str | N
     """
     End the caller's claim on a task whose run was interrupted, so its outcome is unknown.
 
-    An exclusive task, which must not run twice, waits for a person to decide. Any other task is
-    released, or recorded as a failed attempt if a *failure* reason is given.
+    An exclusive task waits for a person to decide. Any other task is released, or recorded as a
+    failed attempt if a *failure* reason is given.
     """
     replica = context.node.replica
     # A claim on a delivery is a review or a landing. It has not run the task.

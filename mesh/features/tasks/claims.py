@@ -110,7 +110,7 @@ async def claim_best(
     Claim the most urgent task available to the caller, or return None if there is none.
 
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
-    tasks meant for other regions (locations) are considered.
+    tasks meant for other regions are considered.
     """
     node, session = context.node, context.session
     if not has_anywhere(context, CLAIM) and not node.beats.region:
@@ -175,10 +175,10 @@ def _select(
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
     """
-    Claim a task meant for nodes at another site (region), as in work stealing.
+    Claim a task meant for another region, as in work stealing.
 
-    With `--allow` or `--deny`, instead set whether idle nodes at other sites can get a temporary
-    permission to claim the tasks of a group, which they may otherwise lack.
+    With `--allow` or `--deny`, instead set whether idle nodes of other regions can get a temporary
+    grant for a swarm's tasks.
     """
     if args["allow"] is not None and args["deny"] is not None:
         raise UsageError("--allow and --deny cannot be combined", hint="omit one of them")
@@ -232,8 +232,8 @@ async def submit_claim(
     """
     Write a claim on a task, atomically with the writes in *more*.
 
-    If the task must never run twice (is exclusive), first have the claim approved by a majority of
-    the nodes designated for that, so that no concurrent claim can also succeed.
+    If the task is exclusive, first obtain a permit from its voters, so that no concurrent claim can
+    also succeed.
     """
     taking = context.node.tasks.claiming
     taking.append(claim.node)

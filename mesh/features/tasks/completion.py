@@ -206,8 +206,7 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
     """
     Complete a task without meeting its requirements, and record who did so.
 
-    This skips its required checks, any restriction on which files it may change, and the merge of
-    its commit.
+    This skips its gates, plans and landing.
     """
     replica = context.node.replica
     record = override_write(context, task_id, reason)
@@ -239,10 +238,10 @@ async def _propose(context: Context, goal: WorknodeId, subtasks: str, text: str 
 
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     """
-    Return the caller's claim under which its work on a task is submitted for review.
+    Return the caller's claim under which its work on a task is delivered.
 
     A claim that has ended is accepted if nobody else has claimed the task, unless it failed or was
-    already used for a submission. Raises Precondition or Conflict if there is no such claim.
+    already used for a delivery. Raises Precondition or Conflict if there is no such claim.
     """
     replica = context.node.replica
     task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)

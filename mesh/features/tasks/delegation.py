@@ -50,12 +50,7 @@ _MARGIN_MS: Final = 60_000
 
 
 class OptIn(TypedDict):
-    """
-    A group of tasks (swarm), and whether idle nodes at other sites may help with them.
-
-    If so, a node with another location label (region) can get a temporary permission to claim and
-    work on the group's tasks.
-    """
+    """A swarm, and whether idle nodes of other regions can get a temporary grant for its tasks."""
 
     swarm: WorknodeRef
     allowed: bool
@@ -74,12 +69,7 @@ def _controller(node: Node) -> Delegation:
 
 
 async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
-    """
-    Set whether idle nodes at other sites may help with the tasks of a group (swarm).
-
-    If so, a node with another location label (region) can get a temporary permission to claim and
-    work on those tasks.
-    """
+    """Set whether idle nodes of other regions can get a temporary grant for a swarm's tasks."""
     node, replica = context.node, context.node.replica
     swarm = resolve(replica, reference)
     short = short_id(replica, swarm)
@@ -107,9 +97,9 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     """
     Return a predicate for whether this node may keep working on a task until it is done.
 
-    An idle node can get a temporary permission to help with another site's group of tasks. If it
-    has no other permission for the task, the predicate is false when the group no longer accepts
-    such help, or the permission may expire before the result is written.
+    An idle node can get a temporary grant to help with another region's swarm. If it has no other
+    grant for the task, the predicate is false when the swarm no longer accepts such help, or the
+    grant may expire before the result is written.
     """
     permissions = permissions_of(node)
     if not any(map(is_helper_grant, permissions.of(node.node_key))):
@@ -131,7 +121,7 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
 
 async def wait_for_grant(context: Context, reference: str | None) -> bool:
     """
-    Wait for a peer to permit this idle node to help, for a while, with another site's tasks.
+    Wait for a peer to permit this idle node to help, for a while, with another region's tasks.
 
     The node's own permissions may not cover those tasks. Returns whether such a grant was expected.
     The wait ends `GRANT_WAIT_MS` after the calling agent became idle, so a grant that never comes
@@ -161,7 +151,7 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
 
 async def serve(node: Node) -> None:
     """
-    Issue and revoke temporary permissions for idle peers to work on another site's tasks.
+    Issue and revoke temporary grants for idle peers to work on another region's tasks.
 
     This lets a peer whose own permissions do not cover those tasks help with them (work stealing).
     It runs until cancelled.

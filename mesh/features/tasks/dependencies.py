@@ -59,7 +59,7 @@ class Artifact(_ArtifactSource):
 
 
 async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
-    """Make one task depend on another, or re-enable a dependency that was waived (ignored)."""
+    """Make one task depend on another, or re-enable a dependency that was waived."""
     task_id, other = _resolve_pair(context, args["node"], args["on"])
     row = context.node.tasks.row(task_id)
     if row is not None and other in row.waived:

@@ -28,7 +28,7 @@ class Paused(WorknodeSummary):
 
 
 async def pause(context: Context, args: PauseArgs) -> Paused:
-    """Stop offering the tasks at and below a tree item to agents; running tasks continue."""
+    """Stop offering the tasks at and below an item to agents; running tasks continue."""
     replica = context.node.replica
     store, target = replica.store, resolve(replica, args["node"])
     kind = kind_of(store, target)

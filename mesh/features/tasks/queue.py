@@ -97,7 +97,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 
 
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
-    """Requeue the failed or expired tasks at and below a tree item."""
+    """Requeue the failed or expired tasks at and below an item."""
     replica, backlog = context.node.replica, context.node.tasks
     root = resolve(replica, args["node"]) if args["node"] else replica.store.root
     now_ms = context.node.now().wall_ms
@@ -125,7 +125,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
 
 
 async def wait(context: Context, args: WaitArgs) -> WaitResult:
-    """Wait until a tree item has the requested status, or until the timeout."""
+    """Wait until an item has the requested status, or until the timeout."""
     worknode_id = resolve(context.node.replica, args["node"])
     wanted = _parse_status(context, worknode_id, args["for"])
     reached = _has_reached(context, worknode_id, wanted)

@@ -13,7 +13,7 @@ from mesh.swarm.regions import Region, survey
 
 class RegionView(TypedDict):
     """
-    The numbers of nodes, agents and ready tasks in one region (location).
+    The numbers of nodes, agents and ready tasks in one region.
 
     `helped` counts, per other region, the tasks meant to run there that this region's agents
     completed.
@@ -30,7 +30,7 @@ class RegionView(TypedDict):
 
 
 async def regions(context: Context, _: RegionsArgs) -> list[RegionView]:
-    """List the nodes, agents and ready tasks of each region (location) that has any."""
+    """List the nodes, agents and ready tasks of each region that has any."""
     done_for = cross_region_counts(context.node.replica)
     node, backlog = context.node, context.node.tasks
     now = node.now()

@@ -1,5 +1,5 @@
 """
-Review: from a submitted result (a delivery) to a completed or a rejected task.
+Review: from a delivery to a completed or a rejected task.
 
 Finishing a task that has gates or a landing target *delivers* it and releases the claim. Validators
 and people then record verdicts. The last approval completes the task, unless it must still land. A
@@ -89,7 +89,7 @@ _AWAITS: Final[Mapping[Verdict, str]] = {ATTESTED: "validator", REVIEWED: "perso
 
 
 class GateCheck(TypedDict):
-    """What a validator needs to check a task: the required checks (gates), commit and files."""
+    """What a validator needs to check a task: the gates, commit and files."""
 
     id: str
     title: str
@@ -104,8 +104,8 @@ class ReviewItem(WorknodeRef):
     """
     A task that awaits review, as `mesh review` lists it.
 
-    `by` is who submitted the work; None if the task was completed without its required checks.
-    `held` is why a lander returned it to review, if one did. `subtasks` is a goal's breakdown.
+    `by` is who submitted the work; None if the task was completed without its gates. `held` is why
+    a lander returned it to review, if one did. `subtasks` is a goal's breakdown.
     """
 
     stage: Stage | None
@@ -130,7 +130,7 @@ class DecidedGoal(WorkView):
 
 
 def needs_delivery(context: Context, task_id: WorknodeId) -> bool:
-    """Return whether the task's result must be reviewed or merged before the task is complete."""
+    """Return whether the task's result must be reviewed or landed before the task is complete."""
     replica = context.node.replica
     if replica.store.task_state(task_id).is_ended:
         return False
@@ -147,7 +147,7 @@ async def deliver(
     change: Submitted,
 ) -> WorknodeId | None:
     """
-    Submit a task's result for review or merging, and release the claim.
+    Deliver a task's result for review or landing, and release the claim.
 
     If automated checks are required, this creates a validation subtask and returns its id.
     """
@@ -228,9 +228,9 @@ def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Wr
 
 async def claim_delivery(context: Context, task_id: WorknodeId, *more: Write) -> Delivery:
     """
-    Claim a task whose work was submitted, in order to merge that work; return the submission.
+    Claim a task in order to land its delivery, and return the delivery.
 
-    The task is still shown as awaiting review or merging.
+    The task is still shown as awaiting review or landing.
     """
     delivery = _pending_delivery(context, task_id)
     await submit_claim(context, _claim(context, task_id), *more)
@@ -238,7 +238,7 @@ async def claim_delivery(context: Context, task_id: WorknodeId, *more: Write) ->
 
 
 async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) -> None:
-    """Release a claim made to review or merge submitted work, without counting a failure."""
+    """Release a claim made to review or land a delivery, without counting a failure."""
     writes: list[Write] = [ReleaseTask(task_id), *more]
     if permission_filter(context, WRITE)(task_id):
         writes.append(SetRegister(task_id, *STATUS, "in_progress"))
@@ -248,7 +248,7 @@ async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) 
 async def accept_delivery(
     context: Context, task_id: WorknodeId, *more: Write, landed: Json = None
 ) -> None:
-    """Complete a task with its submitted result. *landed* describes the git merge, if any."""
+    """Complete a task with its delivery. *landed* describes the git merge, if any."""
     if landed is not None:
         more = (*more, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
     result = read_fields(context.node.replica, task_id).register(NS_PLAIN, RESULT)
@@ -256,7 +256,7 @@ async def accept_delivery(
 
 
 async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *more: Write) -> None:
-    """Reject a task's submitted work as a failed attempt; the next attempt is shown *reason*."""
+    """Reject a task's delivery as a failed attempt; the next attempt is shown *reason*."""
     _pending_delivery(context, task_id)
     await _finish(context, FinishTask(task_id, ok=False, account=reason), more)
 
@@ -268,10 +268,10 @@ async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -
 
 def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     """
-    Yield writes that close the unclaimed subtasks created to test a task's submitted work.
+    Yield writes that close the unclaimed subtasks created to test a task's delivery.
 
-    They are obsolete once that work has been accepted or rejected, and as open subtasks they would
-    keep the task from being offered to agents again.
+    They are obsolete once it has been accepted or rejected, and as open subtasks they would keep
+    the task from being offered to agents again.
     """
     store, backlog = context.node.replica.store, context.node.tasks
     for child in store.tree.family(task_id):
@@ -309,10 +309,10 @@ async def _record(
     context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str]
 ) -> None:
     """
-    Record a reviewer's or validator's decision on a task's submitted work.
+    Record a reviewer's or validator's decision on a task's delivery.
 
-    Any *findings* reject the work. Otherwise the task is completed, unless it still needs another
-    approval or a merge.
+    Any *findings* reject it. Otherwise the task is completed, unless it still needs another
+    approval or must land.
     """
     delivery = _pending_delivery(context, task_id)
     verdict = _verdict(context, task_id, name, findings)
@@ -362,7 +362,7 @@ def _shortened(findings: Sequence[str]) -> list[str]:
 
 def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
     """
-    Return the write that lets a task complete without its required checks or reviews.
+    Return the write that lets a task complete without its gates or reviews.
 
     Raises Denied if the caller may not review the task, and UsageError if *reason* is empty.
     """
@@ -393,7 +393,7 @@ def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> Non
 
 async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
     """
-    Return the checks (gates), commit and files that a validator must test for a task.
+    Return the gates, commit and files that a validator must test for a task.
 
     The argument may name the task itself or its validation subtask.
     """
@@ -417,7 +417,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
 
 
 def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
-    """Return whether the subtask *check*, which tests a task's submitted work, must still run."""
+    """Return whether the subtask *check*, which tests a task's delivery, must still run."""
     replica = context.node.replica
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:
@@ -427,7 +427,7 @@ def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
 
 async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
     """
-    Record the findings of automated checks on a task's submitted work; none means it passed.
+    Record the findings of automated checks on a task's delivery; none means it passed.
 
     The validation subtask stays open, and the validator finishes it afterwards.
     """
@@ -512,7 +512,7 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
 
 
 async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
-    """Accept a task that was completed without its required checks, or reopen it if rejected."""
+    """Accept a task that was completed without its gates, or reopen it if rejected."""
     if findings:
         reopen = SetRegister(task_id, *STATUS, "pending")
         await context.submit([reopen, _comment(task_id, _rejection(context, findings))])

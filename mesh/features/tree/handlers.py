@@ -70,7 +70,7 @@ class Attachments(TypedDict):
 
 
 class WorknodeDetails(WorknodeSummary, Levels, Costs, Attachments):
-    """The response of `mesh show` for a tree item that is not a task."""
+    """The response of `mesh show` for an item that is not a task."""
 
 
 class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments):

@@ -22,7 +22,7 @@ _COMMON: Final = {field.name: field for field in COMMON}
 
 
 class FieldView(TypedDict):
-    """The definition of one field of an item type, as `mesh kind list` returns it."""
+    """The definition of one field of a kind, as `mesh kind list` returns it."""
 
     name: str
     type: FieldType
@@ -31,7 +31,7 @@ class FieldView(TypedDict):
 
 
 class KindView(TypedDict):
-    """An item type (kind) as `mesh kind list` returns it, without the fields all types share."""
+    """A kind as `mesh kind list` returns it, without the fields all kinds share."""
 
     name: str
     version: int

@@ -1,10 +1,10 @@
 """
-Exclusive (run-once) tasks and consistency levels.
+Exclusive tasks and consistency levels.
 
 Most writes need no coordination, so two disconnected agents can start the same task. Where that
-would do harm, a subtree names voting nodes (voters), and a majority of them must sign a quorum
-certificate (a permit) before the claim or write is valid. `voters` does this for exclusive tasks
-and `field_writes` for fields, whose consistency level is set in `levels`.
+would do harm, a subtree names voters, and a majority of them must sign a permit before the claim or
+write is valid. `voters` does this for exclusive tasks and `field_writes` for fields, whose
+consistency level is set in `levels`.
 
 The cost is availability: without a majority nothing is decided. `stuck` finds the affected tasks,
 `handover` moves tasks to new voters, and `recovery` handles voters that are permanently gone.

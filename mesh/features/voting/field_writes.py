@@ -54,14 +54,14 @@ async def submit(
     """
     Apply the writes of one update, each at the consistency level configured for its field.
 
-    A field at the `consensus` level is written only after a majority of designated nodes approves
-    the new value; *expect* lists values that it must currently have. With *local*, writes that need
-    no approval are buffered on this node and replicated later.
+    A field at the `consensus` level is written only after a majority of its voters approves the new
+    value; *expect* lists values that it must currently have. With *local*, writes that need no
+    approval are buffered on this node and replicated later.
 
     Raises:
         Conflict: A field that needs a vote was changed concurrently; nothing is written.
-        Unavailable: No majority of the voting nodes is reachable.
-        Unknown: The voting nodes did not respond in time, and may still accept the write.
+        Unavailable: No majority of the voters is reachable.
+        Unknown: The voters did not respond in time, and may still accept the write.
     """
     levelled = [_LevelledWrite.of(context, write) for write in writes]
     decided = [item for item in levelled if item.effective == "consensus"]
@@ -127,7 +127,7 @@ async def _decide(
     context: Context, expect: Expected, write: SetRegister, level: Level
 ) -> list[Write]:
     """
-    Ask the voting nodes to approve a field's new value; return the writes that record it.
+    Ask the voters to approve a field's new value; return the writes that record it.
 
     Raise `Conflict` if another node's different value won. If the field's consistency level is
     `auto`, fall back to an ordinary write if no majority responds, unless *expect* has conditions.

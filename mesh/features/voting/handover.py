@@ -17,13 +17,7 @@ from mesh.worknode.voters import nearest_voters
 
 
 async def publish(context: Context, task: WorknodeId, certificate: bytes) -> bool:
-    """
-    If *certificate* changes which nodes approve a task's claims, record it on the task.
-
-    A task that must never run twice is claimed only with approval by a majority of certain nodes.
-    Such a certificate is their signed agreement to pass that duty to other nodes. Return whether
-    *certificate* was one.
-    """
+    """If *certificate* hands a task over to other voters, record it; return whether it does."""
     try:
         Succession.decode(certificate)
     except FormError:
@@ -34,14 +28,11 @@ async def publish(context: Context, task: WorknodeId, certificate: bytes) -> boo
 
 async def hand_over(context: Context, subtree: WorknodeId) -> int:
     """
-    Make a subtree's current voting nodes the ones that approve claims on its open tasks.
+    Hand a subtree's open exclusive tasks over to its current voters.
 
-    Each task that must never run twice records the nodes that decide, by majority, who may claim
-    it. Changing that record needs a majority of the nodes that it names so far.
-
-    Returns:
-        The number of tasks that keep their previous voting nodes, for example because they are
-            claimed or no majority of those nodes is reachable.
+    Each task records its voters, and changing that record needs a majority of them. Return the
+    number of tasks that keep their previous voters, for example because they are claimed or no
+    majority of those voters is reachable.
     """
     unreachable: set[tuple[NodeKey, ...]] = set()
     slices, remaining = TimeSlices(context.node), 0

@@ -53,10 +53,10 @@ VOTED_LEVELS: Final = frozenset({"consensus", "auto"})
 
 class LevelView(TypedDict):
     """
-    How nodes coordinate writes to a field (its consistency level), as displayed.
+    A field's consistency level, as displayed.
 
-    `under` is the subtree that the setting applies to. If each new value needs approval by a
-    majority of certain nodes, `decided_by` names them.
+    `under` is the subtree that the setting applies to. If each new value needs a vote, `decided_by`
+    names the voters.
     """
 
     level: LevelName
@@ -67,17 +67,17 @@ class LevelView(TypedDict):
 
 
 class FieldLevel(LevelView):
-    """A field's name, with how nodes coordinate writes to it (its consistency level)."""
+    """A field's name, with its consistency level."""
 
     field: str
 
 
 class EffectiveLevel(LevelView):
     """
-    How nodes coordinate writes to a field: the configured level, the one used now, and why.
+    A field's configured consistency level, the one used now, and why.
 
-    They differ for the level `auto`, which asks the voting nodes to approve each write only
-    while writes often conflict.
+    They differ for the level `auto`, which asks the voters to approve each write only while writes
+    often conflict.
     """
 
     now: LevelName
@@ -89,7 +89,7 @@ class Levels(TypedDict, total=False):
     The part of `mesh show` output that lists an item's fields with a configured consistency.
 
     The levels are `local` (replicated after a delay), `eventual` (replicated at once), `consensus`
-    (approved by a majority of the voting nodes first) and `auto` (one of the last two).
+    (approved by a majority of the voters first) and `auto` (one of the last two).
     """
 
     levels: dict[str, EffectiveLevel]
@@ -128,7 +128,7 @@ def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
     """
     Whether a field in *subtree* would inherit a consistency level if its own were removed.
 
-    It can inherit one from an ancestor, or from the same field's setting for all item types.
+    It can inherit one from an ancestor, or from the same field's setting for all kinds.
     """
     unqualified = name.rpartition(".")[2]
     inherited = [
@@ -142,7 +142,7 @@ def _is_set_above(replica: Replica, subtree: WorknodeId, name: str) -> bool:
 
 def _parse_field(context: Context, text: str) -> tuple[str, Field]:
     """
-    Parse a field name, optionally qualified by an item type as in `task.title`.
+    Parse a field name, optionally qualified by a kind as in `task.title`.
 
     Return the normalized name, and the field's definition.
     """
@@ -186,7 +186,7 @@ def _check_level_applies(name: str, field: Field, level: str) -> None:
 
 
 async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
-    """List the fields' consistency levels that are set on a tree item or inherited by it."""
+    """List the fields' consistency levels that are set on an item or inherited by it."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     configured: dict[str, Level] = {}
@@ -201,9 +201,8 @@ def effective_level(
     """
     Return the consistency level that a write to a field would use now, and the reason.
 
-    The level `auto` resolves to `consensus`, where a majority of designated nodes approves each
-    write, if writes often conflict and that majority is reachable. Otherwise it resolves to
-    `eventual`, which needs no approval.
+    The level `auto` resolves to `consensus` if writes often conflict and a majority of the voters
+    is reachable. Otherwise it resolves to `eventual`.
     """
     replica = context.node.replica
     if level.name != "auto":
@@ -232,7 +231,7 @@ def level_view(context: Context, level: Level) -> LevelView:
 
 
 def levels_of(context: Context, worknode_id: WorknodeId) -> Levels:
-    """Describe the consistency levels configured for a tree item's fields; empty if none are."""
+    """Describe the consistency levels configured for an item's fields; empty if none are."""
     store = context.node.replica.store
     configured = levels_for(store, worknode_id, kind_of(store, worknode_id))
     levels: dict[str, EffectiveLevel] = {}

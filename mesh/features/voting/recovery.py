@@ -1,10 +1,9 @@
 """
-Recovery of an exclusive (run-once) task whose claimant or voting nodes are permanently gone.
+Recovery of an exclusive task whose claimant or voters are permanently gone.
 
 If the voters still have a majority, releasing the absent holder's claim is enough. Otherwise no
-valid quorum certificate for the task can be signed again, so it is cancelled and replaced by a
-successor with other voters. Both give up the guarantee that the task runs once, and therefore need
-ADMIN.
+valid permit for the task can be signed again, so it is cancelled and replaced by a successor with
+other voters. Both give up the guarantee that the task runs once, and therefore need ADMIN.
 """
 
 from __future__ import annotations
@@ -49,11 +48,10 @@ _WARNING: Final = "the task may run twice: an absent node may have started or fi
 
 class Recovery(TypedDict):
     """
-    The result of unblocking a task that must never run twice and waited for lost nodes.
+    The result of unblocking an exclusive task that waited for lost nodes.
 
-    Either its claim was released, or it was cancelled and replaced by a copy (`successor`). A
-    majority of certain nodes must approve each claim on such tasks; `removed_voters` names the
-    unavailable ones that were dropped from that group.
+    Either its claim was released, or it was cancelled and replaced by a copy (`successor`).
+    `removed_voters` names the unavailable voters that were dropped.
     """
 
     task: WorknodeRef
@@ -65,11 +63,11 @@ class Recovery(TypedDict):
 
 async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
     """
-    Unblock a task that must never run twice, and that waits for permanently lost nodes.
+    Unblock an exclusive task that waits for permanently lost nodes.
 
-    Its claim does not expire, and a new one needs approval by a majority of certain nodes. If only
-    the claimant is gone, the claim is released. Otherwise the task is replaced by a copy whose
-    claims the available nodes approve. The task may then run twice.
+    Its claim does not expire, and a new one needs a majority of its voters. If only the claimant is
+    gone, the claim is released. Otherwise the task is replaced by a copy whose claims the available
+    nodes approve. The task may then run twice.
     """
     node = context.node
     await node.settled()
@@ -98,10 +96,10 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
 
 def _voters_of(context: Context, task: WorknodeId) -> tuple[NodeKey, ...]:
     """
-    Return the nodes that decide, by majority, who may claim a task that is to be unblocked.
+    Return the voters of a task that is to be unblocked.
 
     Raise `Precondition` if this node is stopped, or if lost nodes cannot be what blocks the task:
-    its claims need no such vote, it has ended, or its claimant is reachable.
+    it is not exclusive, it has ended, or its claimant is reachable.
     """
     node, replica = context.node, context.node.replica
     record, short = replica.store.worknodes.get(task), short_id(replica, task)
@@ -161,9 +159,8 @@ async def _replace(
     """
     Cancel a task that nobody can claim any more, and create a copy that can be claimed.
 
-    Each claim needs approval by a majority of the subtree's voting nodes; if no majority is
-    available, the unavailable ones are dropped from that group. Return the copy's id and the
-    dropped nodes.
+    If no majority of the subtree's voters is available, the unavailable ones are dropped. Return
+    the copy's id and the dropped nodes.
     """
     node, replica = context.node, context.node.replica
     store = replica.store
@@ -207,7 +204,7 @@ async def _replace(
 
 
 def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
-    """Copy a task's fields and required checks to the new task that replaces it."""
+    """Copy a task's fields and gates to the new task that replaces it."""
     fields = read_fields(context.node.replica, task)
     for ns, name, cell_type in fields.cell_keys():
         is_setting = name in _HIDDEN_SETTINGS or not name.startswith(HIDDEN)
@@ -223,7 +220,7 @@ def _copy_fields(context: Context, task: WorknodeId, successor: WorknodeId) -> I
 
 def _transfer_links(context: Context, task: WorknodeId, successor: WorknodeId) -> Iterator[Write]:
     """
-    Move a task's subtasks, and its rules on which files may be changed, to its replacement.
+    Move a task's subtasks, and its plan, to its replacement.
 
     The original is being cancelled because lost nodes keep anyone from claiming it. Tasks that
     depend on it are made to depend on the replacement too.

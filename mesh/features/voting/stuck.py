@@ -1,4 +1,4 @@
-"""Exclusive (run-once) tasks that are stuck because their voters or claimant are unreachable."""
+"""Exclusive tasks that are stuck because their voters or claimant are unreachable."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Cause: TypeAlias = Literal["no_majority", "holder_away"]
 
 class StuckTask(WorknodeRef):
     """
-    A task that nobody can claim while the nodes in `waits_for` are unavailable.
+    An exclusive task that nobody can claim while the nodes in `waits_for` are unavailable.
 
-    The task must never run twice, so a claim on it does not expire, and a new claim needs approval
-    by a majority of certain nodes. Either its claimant or that majority is missing.
+    A claim on it does not expire, and a new one needs a majority of its voters. Either its claimant
+    or that majority is missing.
     """
 
     cause: Cause
@@ -37,7 +37,7 @@ def reachable(node: Node) -> set[NodeKey]:
 
 def abstaining(node: Node) -> set[NodeKey]:
     """
-    Return the nodes known to take no part in majority decisions on claims and field writes.
+    Return the nodes known to abstain from voting.
 
     They lost their record of past votes, and so could contradict one. Only this node and its
     connected peers are considered.
@@ -50,7 +50,7 @@ def abstaining(node: Node) -> set[NodeKey]:
 
 def able_to_vote(node: Node) -> set[NodeKey]:
     """
-    Return the nodes that can now take part in majority decisions on claims and field writes.
+    Return the nodes that can now vote.
 
     They are reachable, and have not lost the record of their past votes in a restore or repair.
     """
@@ -58,18 +58,18 @@ def able_to_vote(node: Node) -> set[NodeKey]:
 
 
 def has_majority(keys: Collection[NodeKey], able: set[NodeKey]) -> bool:
-    """Whether more than half of the nodes *keys*, as needed to win a vote, are in *able*."""
+    """Whether more than half of the voters *keys* are in *able*."""
     return 2 * len(able.intersection(keys)) > len(keys)
 
 
 def can_decide(context: Context, keys: Collection[NodeKey]) -> bool:
-    """Whether a majority of the nodes *keys* is available now to approve a task claim or write."""
+    """Whether a majority of the voters *keys* is available now."""
     return has_majority(keys, able_to_vote(context.node))
 
 
 async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[WorknodeId]:
     """
-    Return the unfinished tasks below *subtree* that must never run twice (exclusive tasks).
+    Return the unfinished exclusive tasks below *subtree*.
 
     Cost: O(open tasks), yielding to other work in between.
     """
@@ -86,11 +86,10 @@ async def open_exclusive_tasks(node: Node, subtree: WorknodeId) -> list[Worknode
 
 def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
     """
-    Return the node that has claimed, or been approved to claim, a task that must run only once.
+    Return the node that has claimed, or been approved to claim, an exclusive task.
 
-    A majority of designated nodes approves each claim, and a node can die after that vote but
-    before it publishes its claim. Only those nodes know of the approval, so it is found only if
-    this node is one of them and its Raft group is running.
+    A node can die after the vote but before it publishes its claim. Only the voters know of the
+    approval, so it is found only if this node is one of them and its Raft group is running.
     """
     replica = node.replica
     if (claim := replica.store.task_state(task).holder) is not None:
@@ -105,10 +104,9 @@ def holder_of(node: Node, task: WorknodeId) -> NodeKey | None:
 
 async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
     """
-    Return the tasks below *subtree* that unavailable nodes block, most urgent first.
+    Return the exclusive tasks below *subtree* that unavailable nodes block, most urgent first.
 
-    These tasks must never run twice, so a claim on one does not expire, and a new claim needs
-    approval by a majority of certain nodes. Either the claimant or that majority is unavailable.
+    Either the claimant, whose claim does not expire, or a majority of the voters is unavailable.
     """
     node, label = context.node, context.labels()
     tasks = await open_exclusive_tasks(node, subtree)

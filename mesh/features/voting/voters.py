@@ -1,4 +1,4 @@
-"""Exclusive (run-once) tasks: managing their voters, creating them, and claiming them by vote."""
+"""Exclusive tasks: managing their voters, creating them, and claiming them by vote."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ STUCK_LISTED_MAX: Final = 100
 
 class VoterView(TypedDict):
     """
-    The state of a node that helps decide, by majority, who may claim a run-once task.
+    The state of a voter.
 
     `heard` means that it is reachable, `leads` that it is the Raft leader, and `abstains` that it
     lost its record of past votes and cannot vote.
@@ -57,10 +57,9 @@ class VoterView(TypedDict):
 
 class VotersView(TypedDict):
     """
-    The nodes that decide by majority who may claim a subtree's run-once tasks.
+    A subtree's voters.
 
-    The vote keeps two agents from running such a task. `stuck` lists the tasks that nobody can
-    claim because their claimant, or a majority of these nodes, is unavailable.
+    `stuck` lists the tasks whose claimant, or a majority of whose voters, is unavailable.
     """
 
     under: str
@@ -73,10 +72,9 @@ class VotersView(TypedDict):
 
 class StaleLevel(TypedDict):
     """
-    A field whose new values are still approved by a subtree's former voting nodes.
+    A field whose new values are still approved by a subtree's former voters.
 
-    Each write to such a field needs a majority of them. The current voting nodes take over when
-    `mesh levels set` is repeated for the field.
+    The current voters take over when `mesh levels set` is repeated for the field.
     """
 
     field: str
@@ -85,11 +83,10 @@ class StaleLevel(TypedDict):
 
 class VotersChange(VotersView):
     """
-    The result of changing which nodes decide, by majority, who may claim a subtree's tasks.
+    The result of changing a subtree's voters.
 
-    Only tasks that must never run twice need that vote. `stay` counts the open ones that the
-    previous nodes still decide. The same nodes also approve writes to fields that are configured
-    for consensus; `fields` lists those that still use the previous nodes.
+    `stay` counts the open exclusive tasks that the previous voters still decide, and `fields` lists
+    the consensus fields that still use them.
     """
 
     stay: int
@@ -100,12 +97,7 @@ class VotersChange(VotersView):
 
 
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
-    """
-    Add nodes to those that decide by majority who may claim a subtree's run-once tasks.
-
-    The vote keeps two agents from running such a task. Where possible, the enlarged group also
-    takes over that decision for the tasks that are already open.
-    """
+    """Add voters to a subtree, and hand its open exclusive tasks over where possible."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys, unable = set(voters_at(replica.store, subtree)), abstaining(context.node)
@@ -130,12 +122,7 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
 
 
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
-    """
-    Remove nodes from those that decide by majority who may claim a subtree's run-once tasks.
-
-    The vote keeps two agents from running such a task. Where possible, the remaining group also
-    takes over that decision for the tasks that are already open.
-    """
+    """Remove voters from a subtree, and hand its open exclusive tasks over where possible."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     keys = voters_at(replica.store, subtree)
@@ -154,10 +141,9 @@ async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
 
 async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> VotersChange:
     """
-    Let a subtree's new voting nodes decide who may claim its open tasks; report the outcome.
+    Hand a subtree's open exclusive tasks over to its new voters, and report the outcome.
 
-    This concerns only tasks that must never run twice, each claim of which needs a majority vote.
-    The report includes the tasks, and the field writes, that the previous nodes still decide.
+    The report includes the tasks and fields that the previous voters still decide.
     """
     remaining = await hand_over(context, subtree)
     store = context.node.replica.store
@@ -171,11 +157,7 @@ async def _hand_over_and_report(context: Context, subtree: WorknodeId) -> Voters
 
 
 def voters_write(subtree: WorknodeId, keys: Collection[NodeKey]) -> Write:
-    """
-    Return the write that sets which nodes decide who may claim a subtree's run-once tasks.
-
-    A majority of them must approve each claim, so that two agents never run the same task.
-    """
+    """Return the write that sets a subtree's voters."""
     value: Value = (TAG_LIST, *sorted(keys)) if keys else None
     return SetRegister(subtree, NS_CONFIG, FIELD, value)
 
@@ -198,12 +180,7 @@ def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> 
 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
-    """
-    List the nodes that decide by majority who may claim a subtree's run-once tasks.
-
-    Also report whether a majority is available, and which tasks nobody can claim (are stuck)
-    because that majority, or the node that claimed them, is unavailable.
-    """
+    """List a subtree's voters, whether a majority is available, and the stuck tasks."""
     replica = context.node.replica
     subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
     return await _voters_view(context, subtree)
@@ -240,10 +217,9 @@ async def why_exclusive(
     context: Context, parent: WorknodeId, *, kind: str, has_key: bool, is_requested: bool
 ) -> str | None:
     """
-    Return why claims of a new task should need a majority vote, or None if they should not.
+    Return why a new task should be exclusive, or None if it should not.
 
-    The vote, among designated nodes, keeps two agents from both claiming and running the task,
-    which is then called exclusive. The user may request it, or an ancestor's setting may.
+    The user may request it, or an ancestor's setting may.
     """
     if is_requested:
         return "requested at creation"
@@ -263,11 +239,10 @@ async def why_exclusive(
 
 async def _auto_reason(context: Context, parent: WorknodeId) -> str | None:
     """
-    Decide from recent conflicts whether claims of a new task should need a majority vote.
+    Decide from recent conflicts whether a new task should be exclusive.
 
-    The vote, among designated nodes, keeps two agents from both claiming the task. Return the
-    reason if agents often started the same task twice and a majority of those nodes is reachable;
-    otherwise None.
+    Return the reason if agents often started the same task twice and a majority of the voters is
+    reachable; otherwise None.
     """
     replica = context.node.replica
     last = (await memory_index(context.node)).ended(ENDED_MAX)
@@ -284,10 +259,10 @@ def should_use_voters(
     context: Context, keys: Collection[NodeKey], conflicts: int, total: int
 ) -> bool:
     """
-    Whether, in `auto` mode, claims on a new task should need approval by the voting nodes.
+    Whether, in `auto` mode, a new task should be exclusive.
 
-    They should if many (*conflicts*) of the *total* recent tasks were started twice, and a majority
-    of the approving nodes *keys* is reachable.
+    It should if many (*conflicts*) of the *total* recent tasks were started twice, and a majority
+    of the voters *keys* is reachable.
     """
     return is_frequent(conflicts, total) and can_decide(context, keys)
 
@@ -306,10 +281,9 @@ def exclusive_task_writes(
     composed: Composed, keys: tuple[NodeKey, ...], why: str, *, has_key: bool
 ) -> list[Write]:
     """
-    Adapt the writes that create a task so that two agents can never claim it at once.
+    Adapt the writes that create a task to make it exclusive, with the voters *keys*.
 
-    Each claim will need approval by a majority of the nodes whose public keys are *keys*. *why* is
-    stored as the reason for making the task exclusive in this way.
+    *why* is stored as the reason.
     """
     if has_key:
         # With a key, any member could have created the same task with other voters.
@@ -337,12 +311,7 @@ def exclusive_task_writes(
 
 
 def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
-    """
-    Return the names of the nodes that decide, by majority, which agent may claim a task.
-
-    Only a task that must never run twice (an exclusive one) needs that vote; for others, return
-    None.
-    """
+    """Return the names of a task's voters; None if it is not exclusive."""
     record = context.node.replica.store.worknodes.get(task_id)
     if record is None or not record.is_exclusive:
         return None
@@ -352,14 +321,13 @@ def voter_names(context: Context, task_id: WorknodeId) -> list[str] | None:
 
 async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     """
-    Return the writes that claim a task, first obtaining a majority vote if the task needs one.
+    Return the writes that claim a task, first obtaining a permit if it is exclusive.
 
-    A task that must never run twice (an exclusive one) does: designated nodes approve one claimant
-    at a time, and the writes include their signed approval.
+    The voters approve one claimant at a time, and the writes include the permit.
 
     Raises:
         Conflict: Another agent has claimed the task.
-        Unavailable: No majority of the voting nodes is reachable; the task is not claimed.
+        Unavailable: No majority of the voters is reachable; the task is not claimed.
     """
     replica = context.node.replica
     record = replica.store.worknodes.get(claim.node)

@@ -238,7 +238,7 @@ class Mapping:
         """
         Convert a Claude Flow log line, message or event to a comment.
 
-        It is attached to its task, or else to its group of agents (swarm).
+        It is attached to its task, or else to its swarm.
         """
         self.counts["comments"] += 1
         message = first_value(
@@ -322,7 +322,7 @@ class Mapping:
         """
         Return the key of the folder item for *row*'s data file, creating the item if needed.
 
-        It is the parent of the rows that belong to no Claude Flow agent group (swarm).
+        It is the parent of the rows that belong to no Claude Flow swarm.
         """
         if row.store not in self.items:
             self.items[row.store] = Item(row.store, row.store, "folder")
@@ -356,7 +356,7 @@ def _project(row: Row) -> str:
     """
     Return the name of the project whose Claude Flow data file contains *row*.
 
-    All files of one project share their agents and agent groups (swarms).
+    All files of one project share their agents and swarms.
     """
     for folder in ("/.hive-mind/", "/.swarm/", "/.claude-flow/", "/memory/", "/data/"):
         head, marker, _ = row.store.partition(folder)

@@ -1,4 +1,4 @@
-"""Finding Claude Flow's data files (stores) in a project or in a folder of projects."""
+"""Finding Claude Flow's stores in a project or in a folder of projects."""
 
 from __future__ import annotations
 

@@ -127,7 +127,7 @@ def _hive_memory(mapping: Mapping, row: Row) -> None:
     """
     Convert a row of Claude Flow's `.hive-mind/memory.db`, choosing its type by key prefix.
 
-    In this file, the `namespace` column is the id of the agent group (swarm).
+    In this file, the `namespace` column is the id of the swarm.
     """
     columns, swarm = row.columns, text(row.columns.get("namespace"))
     head, _, ident = text(columns.get("key")).partition("-")

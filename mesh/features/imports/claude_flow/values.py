@@ -123,8 +123,7 @@ def priority(value: Any) -> int:
     """
     Convert a Claude Flow priority to the mesh's scale of 0 (highest) to 4 (lowest).
 
-    The agent orchestrator Claude Flow uses words, or numbers of which 10 is the highest. An
-    unrecognized value gives 2.
+    Claude Flow uses words, or numbers of which 10 is the highest. An unrecognized value gives 2.
     """
     word = as_choice(text(value))
     if word in _PRIORITIES:
