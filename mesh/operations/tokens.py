@@ -33,7 +33,7 @@ PAGE_PREFIX: Final = "page-"
 
 @frozen
 class Token:
-    """An HTTP API token's permissions, lifetime and agent identity (session)."""
+    """An HTTP API token's permissions, lifetime and session."""
 
     name: str
     digest: str
@@ -66,7 +66,7 @@ def _hash(secret: str) -> str:
 
 @define(eq=False)
 class Tokens:
-    """The HTTP API tokens stored in a node's data directory. The file is reloaded on change."""
+    """The HTTP API tokens stored in a node's home. The file is reloaded on change."""
 
     _path: Path
     _by_digest: dict[str, Token] = field(factory=dict)
@@ -74,7 +74,7 @@ class Tokens:
 
     @classmethod
     def of(cls, home: Path) -> Tokens:
-        """Return the API tokens stored in the node's data directory *home*."""
+        """Return the API tokens stored in *home*."""
         return cls(home / FILE)
 
     def find(self, secret: str, now_ms: int) -> Token | None:

@@ -1,4 +1,4 @@
-"""Operation specs for kinds, the types of items."""
+"""Operation specs for kinds."""
 
 from __future__ import annotations
 
