@@ -84,9 +84,9 @@ def findings(
     top: Path, gates: Sequence[Mapping[str, Any]], files: list[str], shell: Shell
 ) -> Iterator[str]:
     """
-    Run the quality checks *gates* on *files* below *top*; yield a message for each failure.
+    Run *gates* on *files* below *top*; yield a message for each failure.
 
-    Each message starts with the name of its check.
+    Each message starts with the name of its gate.
     """
     # Run all commands first: one may write the report that another gate reads.
     for gate in gates:
@@ -99,7 +99,7 @@ def findings(
 
 
 def is_measured(gate: Mapping[str, Any]) -> bool:
-    """Whether a quality check (gate) limits coverage, complexity, length or missing docs."""
+    """Whether a gate limits coverage, complexity, length or missing docs."""
     return not {"coverage", "complexity", "lines", "documented"}.isdisjoint(gate)
 
 

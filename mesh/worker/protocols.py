@@ -113,7 +113,7 @@ class Client(Protocol):
 
     @property
     def session(self) -> str:
-        """The agent name (session) under which this worker thread claims tasks."""
+        """The session under which this worker thread claims tasks."""
 
     @property
     def call(self) -> Caller:
