@@ -25,6 +25,8 @@ _CLOSING: Final = r"[*_`\])]{0,4}"
 _LABEL: Final = rf"(?i:(?:final )?(?:verdict|status|result|outcome|decision)){_CLOSING}:"
 #: A colon, a dash, a full stop or the end of the line.
 _SEPARATOR: Final = r"[ \t]{0,2}(?:[:\uff1a\u2013\u2014]|-{1,2}(?!\w)|[.!](?!\w)|(?=\r?$))"
+#: A choice that was not taken, in a list of check boxes.
+_UNTICKED: Final = re.compile(r"(?:\[ \]|☐).*")
 _LISTED: Final = re.compile(r"[ \t]*(?:[-*+•] |\d+[.)] |>)")
 
 
@@ -57,7 +59,8 @@ def find_verdict(answer: str, words: Sequence[str]) -> Verdict | None:
 
     The first of *words* means success.
     """
-    prose = CODE_BLOCK.sub(lambda block: re.sub(r"[^\n]", "x", block[0]), answer).rstrip()
+    prose = _UNTICKED.sub(_hidden, CODE_BLOCK.sub(_hidden, answer))
+    prose = prose.replace("[x]", "[*]").replace("[X]", "[*]").rstrip()
     mentions = list(_mentions(prose, words))
     plain = [mention for mention in mentions if not mention.is_listed]
     listed = mentions[mentions.index(plain[-1]) + 1 :] if plain else mentions
@@ -66,6 +69,10 @@ def find_verdict(answer: str, words: Sequence[str]) -> Verdict | None:
         return None
     last = (plain or doubts or listed)[-1]
     return Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
+
+
+def _hidden(match: re.Match[str]) -> str:
+    return re.sub(r"[^\n]", "x", match[0])
 
 
 def _mentions(prose: str, words: Sequence[str]) -> Iterator[_Mention]:
