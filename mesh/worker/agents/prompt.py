@@ -34,7 +34,8 @@ $task$acceptance$context$memory$files$prerequisites$attempts$workspace$answers$c
 
 _FINISH: Final = """\
 Do only this task, and run the checks that apply. In a git repository, commit your work on the \
-current branch and do not push. No one is watching this session, so do not wait for replies.
+current branch. Do not push, and do not use `git stash`, which all worktrees share. No one is \
+watching this session, so do not wait for replies.
 
 Start the last paragraph of your final message with one of these:
 

@@ -64,6 +64,17 @@ class Change:
         listing = ("rev-list", "--max-count=1", *self.bases, "--not", *tips, "--")
         return not self.repository.git(*listing)
 
+    def undone_since(self, start: Change) -> list[str]:
+        """
+        Return the files that others have changed since *start*, and that this change puts back.
+
+        `git reset --soft` onto a newer target does that: it takes the history, but not the files.
+        """
+        if self.bases == start.bases or not start.rests_on(self.bases):
+            return []
+        theirs = evolve(start, commit=self.base).files()
+        return sorted(set(theirs).difference(evolve(start, commit=self.commit).files()))
+
     def has_same_patch(self, other: Change) -> bool:
         """Whether both add and remove the same lines in the same files, wherever these stand."""
         return self._patch() == other._patch()

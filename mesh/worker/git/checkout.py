@@ -160,6 +160,12 @@ class GitCheckout:
                 f"a conflict is unresolved in {name_files(unmerged)}; choose the content, then "
                 "run `git add` or `git rm`"
             )
+        if undone := change.undone_since(self.start):
+            problems.append(
+                f"the work undoes newer commits of others in {name_files(undone)}, as after "
+                f"`git reset --soft`; unless that is intended, restore these files from commit "
+                f"{change.base[:12]}"
+            )
         if self.remote is not None and worktree.is_usable() and branch.opening is not None:
             problems += completeness.gaps(worktree, change, branch.opening.modified)
         return problems

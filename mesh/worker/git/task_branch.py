@@ -92,8 +92,7 @@ class TaskBranch:
     def recover(self) -> None:
         """Commit or set aside whatever an earlier attempt left in the task's git worktree."""
         worktree = self.worktree
-        if (directory := worktree.git_directory()) is not None and worktree.is_usable():
-            (directory / "index.lock").unlink(missing_ok=True)
+        if worktree.is_usable():
             self.opening = Opening.read(worktree)
             self.commit()
             self.stranded = None
@@ -177,6 +176,7 @@ class TaskBranch:
                 f"The command removed or damaged its worktree {self.worktree.folder}."
             )
             return tip
+        self._unlock()
         if base is not None:
             self.notes += completeness.absorb_repositories(self.worktree, base)
         for path in local_files.remove_copies(self.worktree):
@@ -224,6 +224,12 @@ class TaskBranch:
             )
         elif worktree.is_usable() or not worktree.folder.exists():
             worktree.remove()
+
+    def _unlock(self) -> None:
+        """Remove the locks that a killed git leaves. No command runs in the worktree any more."""
+        if (directory := self.worktree.git_directory()) is not None:
+            for name in ("index.lock", "HEAD.lock"):
+                (directory / name).unlink(missing_ok=True)
 
     def _unsaved(self) -> list[str]:
         """

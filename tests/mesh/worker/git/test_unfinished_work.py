@@ -30,6 +30,33 @@ def test_a_conflict_that_the_agent_caused_is_not_delivered(
     assert resolved.outcome is Outcome.DONE
 
 
+@pytest.mark.full
+def test_a_soft_reset_onto_a_newer_target_does_not_undo_its_commits(
+    worker: Workers, origin: Path
+) -> None:
+    member = worker(branch="main")
+    task = member.client.new("Squash")
+    checkout = member.begin(task)
+    push(origin, "touch theirs")
+    script = "touch mine; git add -A; git fetch -q; git reset -q --soft origin/main"
+    sh(checkout.folder, f"{script}; git commit -qm squashed")
+    report = member.end(checkout)
+    assert report.outcome is Outcome.TASK_FAILED
+    assert "undoes newer commits of others in theirs," in report.text
+    commit = report.text.partition("from commit ")[2][:12]
+    assert member.do(task, f"git checkout -q {commit} -- theirs").outcome is Outcome.DONE
+    member.land()
+    assert {"mine", "theirs"} <= set(sh(origin, "git ls-tree --name-only main").split())
+
+
+@pytest.mark.parametrize("lock", ["index.lock", "HEAD.lock"])
+def test_the_lock_of_a_killed_git_costs_no_attempt(worker: Workers, lock: str) -> None:
+    member = worker()
+    script = f'touch made "$(git rev-parse --git-dir)/{lock}"'
+    report = member.do(member.client.new("Locked"), script)
+    assert (report.outcome, report.done_arguments["files"]) == (Outcome.DONE, ["made"])
+
+
 def test_markers_in_an_example_are_no_conflict(worker: Workers) -> None:
     member = worker(branch="main")
     script = "printf '<<<<<<< HEAD\na\n=======\nb\n>>>>>>> feature\n' > guide.md"
