@@ -11,7 +11,7 @@ A *hold* returns a delivery from `landing` to `review`: it asks for verdicts tha
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias, get_args
 
 from capability.ops import NS_APPROVAL, NS_PLAIN
 from crdt.cells import REGISTER, Dot, RegisterCell
@@ -62,6 +62,7 @@ class Delivery:
 
     Attributes:
         document: The stored submission: `attempt`, `by`, `commit`, `files` and `needs`.
+        judged_hlc: When it got its latest verdict; without one, when it was made.
         is_current: False once it is rejected, or the task has failed or been requeued since.
         missing_as_delivered: The approvals that it still needs, apart from those of a hold.
         target: Where it is to be merged, if anywhere.
@@ -69,6 +70,7 @@ class Delivery:
 
     document: Mapping[str, Json]
     hlc: int
+    judged_hlc: int
     dot: Dot
     is_current: bool
     missing_as_delivered: frozenset[Verdict]
@@ -109,9 +111,11 @@ def delivery_of(record: Worknode, task_state: TaskState) -> Delivery | None:
     }
     is_waived = verdict_on(record, OVERRIDE, document)
     is_superseded = max(task_state.failed_hlc, _requeued_hlc(record, task_state)) > cell.hlc
+    judged = (record.cells.get((NS_APPROVAL, name, REGISTER)) for name in get_args(Verdict))
     return Delivery(
         document=document,
         hlc=cell.hlc,
+        judged_hlc=max(one.hlc for one in (cell, *judged) if isinstance(one, RegisterCell)),
         dot=cell.dot,
         is_current=not is_superseded and False not in verdicts.values(),
         missing_as_delivered=frozenset(

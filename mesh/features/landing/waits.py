@@ -86,7 +86,7 @@ def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
             return failing
     if stage is Stage.REVIEW:
         return None
-    return _derived(context, task_id, target, milliseconds(delivery.hlc))
+    return _derived(context, task_id, target, milliseconds(delivery.judged_hlc))
 
 
 def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | None:
@@ -104,7 +104,7 @@ def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | N
     return {**wait, "hint": hint, "needs_person": not is_moving}
 
 
-def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms: int) -> Wait:
+def _derived(context: Context, task_id: WorknodeId, target: Target, queued_ms: int) -> Wait:
     node, branch = context.node, target["branch"]
 
     def wait(code: str, message: str, hint: str = "", by: str | None = None) -> Wait:
@@ -113,7 +113,7 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms
             message=message,
             hint=hint,
             needs_person=code == "no_lander",
-            since=iso(delivered_ms),
+            since=iso(queued_ms),
             by=by,
         )
 
@@ -128,7 +128,7 @@ def _derived(context: Context, task_id: WorknodeId, target: Target, delivered_ms
         return wait("queued", f"it lands after {', '.join(other[:8] for other in after[:5])}")
     is_mesh = target["via"] == "mesh"
     has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
-    is_recent = node.now().wall_ms - delivered_ms < NO_LANDER_MS
+    is_recent = node.now().wall_ms - queued_ms < NO_LANDER_MS
     if has_role and (_is_being_served(context, branch) or is_recent):
         return wait("queued", f"it is in the queue of {branch}")
     command = f"mesh land {branch}{' --via mesh' if is_mesh else ''}"

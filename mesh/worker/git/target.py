@@ -10,6 +10,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
+from mesh.worker import confinement
 from mesh.worker.git import trailers
 from mesh.worker.git.merge import Merger
 from mesh.worker.git.remote import Remote
@@ -60,10 +61,14 @@ class TargetBranch:
         if trouble is None:
             return None
         if trouble.blame is Blame.TARGET:
+            hint = (
+                f"push a fix to {branch}, or mark a task as the repair: "
+                f"mesh update TASK --set repairs={branch}"
+            )
+            if confinement.is_confined():
+                hint = f"if it passes outside, see what it lacks with `mesh sandbox`; else {hint}"
             return TargetFails(
-                f"`{command}` fails on {branch} itself, also without this task",
-                hint=f"push a fix to {branch}, or mark a task as the repair: "
-                f"mesh update TASK --set repairs={branch}",
+                f"`{command}` fails on {branch} itself{_where()}, also without this task", hint=hint
             )
         return LanderPaused(
             f"`{command}` fails on {branch} on this lander's machine, but passes on another",
@@ -103,7 +108,7 @@ class TargetJudge:
             "tree": tree,
             "command": command_of(self.merger.check),
             "passed": failure is None,
-            "output": failure and f"{quoted(failure)}\n({failure.ending})".strip(),
+            "output": failure and f"{quoted(failure)} ({failure.ending}{_where()})".strip(),
             "repair": target.repairs,
             "under": target.selection.get("under"),
             "node": waiting,
@@ -112,6 +117,10 @@ class TargetJudge:
         blame = self.client.call("landing_target_record", arguments)["blame"]
         with target.lock:
             target.schedule.judge_target(tree, Blame(blame) if blame else None, time.monotonic())
+
+
+def _where() -> str:
+    return " in the sandbox" if confinement.is_confined() else ""
 
 
 def command_of(check: str | None) -> str | None:

@@ -187,7 +187,7 @@ class TurnRunner:
         if isinstance(vetted, OnTarget):
             return self._accept_found(tip, delivered or tip)
         if isinstance(vetted, Unchanged) or tree == target_tree:
-            return self._accept(tip, None)
+            return self._unchanged()
         self._vetted, self._conflicts = vetted, [] if isinstance(merge, str) else merge
         if tree is not None:
             second = None if self.judge.target.squash else vetted.commit
@@ -307,6 +307,21 @@ class TurnRunner:
         self._write_receipt(commit, outcome=outcome, found=True)
         later = "" if outcome == "unchecked" else f"; the check has since {outcome}"
         return self._accept(commit, merged, f" (found there unchecked{later})")
+
+    def _unchanged(self) -> str:
+        """Complete a task that changes nothing, unless it was to repair a target that fails."""
+        if not self.delivery["is_repair"] or self.judge.merger.check is None:
+            return self._accept(self._tip, None)
+        run = self._target_run = self.judge.judge(self._tip)
+        if run.code in _CANNOT_RUN:
+            raise self._target_error(is_fresh=True)
+        if run.has_failed:
+            self._attach(run)
+            ending = f"nothing was changed, and `{mask(run.command)}` still {run.ending}"
+            return self._reject(Rejected(f"{ending} on {self._remote.branch}:\n{quoted(run)}"))
+        outcome = self._accept(self._tip, None)
+        self.judge.record(self._tip, None)
+        return outcome
 
     def _accept(self, commit: str, merged: str | None, note: str = "") -> str:
         branch, task = self._remote.branch, self.delivery["id"]

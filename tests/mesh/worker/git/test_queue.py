@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 
 from mesh.features.landing import waits
 from mesh.features.landing.receipts import landing_status, receipt_of
-from mesh.worker.git import turn_runner
+from mesh.worker.git import target, turn_runner
 from mesh.worker.git.check_files import check_files
 from mesh.worker.git.trailers import landing_message
 from mesh.worknode.resolve import resolve
@@ -110,6 +111,33 @@ def test_a_failing_target_gets_one_repair_and_costs_no_attempt(worker, origin, n
     member.land()
     assert landed_titles(origin) == ["Fix the check on main", "a", "b"]
     assert state_of(member)["failing"] is None
+
+
+@pytest.mark.full
+def test_a_repair_that_changes_nothing_is_done_only_if_the_target_passes(worker, origin, tmp_path):
+    member = worker(branch="main", check=f"test -e {tmp_path}/up || {{ echo no database; false; }}")
+    member.do(member.client.new("Task"), "touch made")
+    member.land()
+    (queue,) = member.client.call("report", {"queue": True})["queues"]
+    assert queue["problems"][0]["message"].endswith(": no database (exited with 1)")
+    repair = state_of(member)["repair"]["id"]
+    member.do(repair, "true")
+    member.land()
+    assert member.client.stage(repair) in {"waiting", "ready"}
+    (tmp_path / "up").touch()
+    member.do(repair, "true")
+    member.land()
+    assert (member.client.stage(repair), state_of(member)["failing"]) == ("done", None)
+
+
+def test_a_failure_of_a_confined_check_names_the_sandbox(worker, monkeypatch):
+    member = worker(branch="main", check="false", repair=False)
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    monkeypatch.setattr(target, "confinement", SimpleNamespace(is_confined=lambda: True))
+    member.land()
+    assert "`mesh sandbox`" in wait_of(member, task)["hint"]
+    assert state_of(member)["failing"]["output"] == "(exited with 1 in the sandbox)"
 
 
 @pytest.mark.full
@@ -311,6 +339,17 @@ def test_a_delivery_that_nobody_lands_says_so(worker, monkeypatch):
     assert wait_of(member, task)["hint"] == "in a clone, run: mesh land main"
     member.client.call("landing_claim", {"node": task})
     assert wait_of(member, task)["code"] == "checking"
+
+
+def test_time_in_review_is_not_time_in_the_queue(worker, nodes):
+    member, person = worker(branch="main"), nodes.client()
+    person.call("gate_add", {"name": "eyes", "human": True})
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    delivered = person.call("why", {"node": task})[0]["wait"]["since"]
+    until(lambda: person.call("report", {})["until"] > delivered)
+    person.call("review", {"node": task, "approve": True})
+    assert wait_of(member, task)["since"] > delivered
 
 
 def test_a_lander_between_two_turns_is_not_missing(worker, nodes, monkeypatch):
