@@ -470,7 +470,8 @@ class Backlog:
             delivery = delivery_of(self.store.worknodes[node], self.store.task_state(node))
             if delivery is not None and delivery.hold is not None and delivery.hold.missing:
                 why = f"{why}: {delivery.hold.reason}"
-        return Obstacle(reason, why, self._open_below(node))
+        below = self._open_below(node)
+        return Obstacle(reason, f"{why}; its open subtasks:" if below else why, below)
 
     def suspension(self, node: WorknodeId) -> Obstacle | None:
         """Return why a delivery must not land for now: a pause, or a cancelled ancestor."""

@@ -16,7 +16,7 @@ from attrs import evolve
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from capability.permissions import CLAIM
+from capability.permissions import APPROVE, CLAIM
 from crdt.classes import frozen
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import Confirm
@@ -119,6 +119,11 @@ async def claim_best(
             hint=(
                 "ask an administrator of the mesh for the permission: mesh grant NODE --role worker"
             ),
+        )
+    if task_filter.checks and not has_anywhere(context, APPROVE):
+        raise Denied(
+            "you may not check the work of others, which needs the permission APPROVE",
+            hint="ask an administrator of the mesh for it: mesh grant NODE --role validation",
         )
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()

@@ -215,8 +215,10 @@ class Eligibility:
         if checked is None:
             return Obstacle(WaitReason.ROLE, "is not a validation task") if only_checks else None
         is_validator = only_checks or VALIDATE in (self._skills or ())
-        if not is_validator or not permission_filter(context, APPROVE)(checked):
+        if not is_validator:
             return Obstacle(WaitReason.ROLE, "is a validation task, for validators only")
+        if not permission_filter(context, APPROVE)(checked):
+            return Obstacle(WaitReason.ROLE, "is a validation task, and you lack APPROVE on it")
         if is_own_delivery(context, checked):
             return Obstacle(WaitReason.OWN_DELIVERY, "validates work that you submitted yourself")
         if not self.task_filter.runs_agent and review_gates(context, checked):

@@ -50,6 +50,22 @@ async def test_checks_go_only_to_other_validators(tmp_path):
         assert await titles(ben, skills="validate") == ["open"]
 
 
+async def test_a_validator_without_approve_is_told_so(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        await anna.do("gate_add", name="tests", run="true")
+        task = await anna.new("built")
+        await anna.do("claim", "ada", node=task)
+        await anna.do("done", "ada", node=task)
+        ben = await members.join("ben", role="member")
+        with pytest.raises(Denied, match="APPROVE"):
+            await ben.do("ready", checks=True, claim=True)
+        found = {one["title"]: one for one in await ben.do("ready", checks=True, explain=True)}
+        check = found["Check: built"]
+        assert "APPROVE" in check["why"]
+        assert found["built"]["why"] == f"is in review; its open subtasks: {check['short']}"
+
+
 @pytest.mark.parametrize(
     "change", [("status", "cancelled"), ("not_before", "in 3 days")], ids=lambda pair: pair[0]
 )
