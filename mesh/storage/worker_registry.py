@@ -3,6 +3,7 @@ The registry of this machine's workers: one file per `mesh work` process, in `HO
 
 It works without the node. A file is empty while its worker is healthy, and otherwise holds the
 reason why the worker has paused. `mesh drain` renames it, which also works on a full disk.
+The file `stopped` says why a worker gave up, until the next one starts.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from mesh.core.sessions import Process, read_process
 FOLDER: Final = "workers"
 _ACTIVE: Final = ".active"
 _DRAINING: Final = ".draining"
+_STOPPED: Final = "stopped"
 
 
 class Registration(NamedTuple):
@@ -55,3 +57,31 @@ def registrations(home: Path) -> list[Registration]:
     """Return the workers registered in a data directory, including killed ones not removed."""
     processes = {read_process(path.stem) for path in (home / FOLDER).glob("*")}
     return [Registration(home, process) for process in sorted(filter(None, processes))]
+
+
+class Stop(NamedTuple):
+    """Why and when a worker of this machine gave up; `hint` is the next step."""
+
+    reason: str
+    hint: str
+    at_ms: int
+
+
+def record_stop(home: Path, reason: str, hint: str) -> None:
+    with suppress(OSError):
+        (home / FOLDER).mkdir(mode=0o700, exist_ok=True)
+        (home / FOLDER / _STOPPED).write_bytes(f"{hint}\n{reason}".encode(errors="replace"))
+
+
+def clear_stop(home: Path) -> None:
+    with suppress(OSError):
+        (home / FOLDER / _STOPPED).unlink()
+
+
+def last_stop(home: Path) -> Stop | None:
+    path = home / FOLDER / _STOPPED
+    with suppress(OSError):
+        hint, _, reason = path.read_bytes().decode(errors="replace").partition("\n")
+        if hint:
+            return Stop(reason, hint, path.stat().st_mtime_ns // 1_000_000)
+    return None

@@ -24,7 +24,7 @@ from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.process_tree import WORKER_MARKER
-from mesh.storage.worker_registry import Registration
+from mesh.storage.worker_registry import Registration, clear_stop, record_stop
 from mesh.worker.breaker import Breaker
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
@@ -106,6 +106,7 @@ class Worker:
         With `until_empty`, also return when no tasks are left.
         """
         registration = Registration(self.connection.home.path, self.connection.process)
+        clear_stop(registration.home)
         # Whatever the workspace starts, such as git or a check, ends with the worker too.
         os.environ[WORKER_MARKER] = self.connection.session
         self.toolkit.watchdog.guard(self.connection.session)
@@ -264,7 +265,9 @@ class Worker:
             if report.skip_s:
                 self._skipped[task["id"]] = time.monotonic() + report.skip_s
         if report.fault is not None and self.until_empty:
-            self._fail(Unavailable(_last_line(report.text), hint=_REMEDIES[report.fault]))
+            reason, remedy = _last_line(report.text), _REMEDIES[report.fault]
+            record_stop(self.connection.home.path, reason, remedy)
+            self._fail(Unavailable(reason, hint=remedy))
         if (is_open and not was_open) or report.skip_s:
             # Otherwise this worker's idle jobs would receive the task that is about to be released.
             self._cancel_claim_waits()

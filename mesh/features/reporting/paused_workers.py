@@ -1,5 +1,5 @@
 """
-The paused workers of every machine.
+The paused workers of every machine, and those that gave up.
 
 Each node reads its own from the worker registry, and copies them to its profile for the others. It
 writes when a worker pauses or resumes, and seldom when only the reason changes.
@@ -17,16 +17,19 @@ from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
-from mesh.storage.worker_registry import registrations
+from mesh.storage.worker_registry import Stop, last_stop, registrations
 from mesh.worknode.node_profile import has_left, profile_id
 from mesh.worknode.reading import read_fields
 
 _FIELD: Final = "_paused_workers"
+_STOPPED: Final = "_stopped_worker"
 #: Workers of one machine, and the characters of a reason, so that they fit in one field.
 WORKERS_MAX: Final = 16
 _REASON_CHARACTERS_MAX: Final = 300
 #: Each probe of a paused worker may word its error differently.
 REWORD_MS: Final = 30 * 60_000
+#: A machine may never run a worker again, so a stop is shown only for a long weekend.
+STOPPED_MS: Final = 3 * 86_400_000
 
 
 class PausedWorker(TypedDict):
@@ -50,6 +53,7 @@ def _own(node: Node) -> dict[str, str]:
 async def publish(node: Node) -> None:
     """Tell the other nodes which of this machine's workers have paused, if that has changed."""
     await node.settled()
+    await _publish_stop(node)
     replica, own = node.replica, _own(node)
     published = profile_field(replica, node.node_key, _FIELD) or {}
     if own == published:
@@ -58,6 +62,29 @@ async def publish(node: Node) -> None:
     is_recent = node.now().wall_ms - milliseconds(profile.stamp(NS_SELF, _FIELD)) < REWORD_MS
     if not (is_recent and isinstance(published, dict) and own.keys() == published.keys()):
         await node.submit(profile_writes(replica, _FIELD, own or None, node_name=node.name))
+
+
+def _own_stop(node: Node) -> list[str | int] | None:
+    stop = last_stop(node.home.path)
+    return None if stop is None else [stop.reason[:_REASON_CHARACTERS_MAX], stop.hint, stop.at_ms]
+
+
+async def _publish_stop(node: Node) -> None:
+    if (own := _own_stop(node)) != profile_field(node.replica, node.node_key, _STOPPED):
+        await node.submit(profile_writes(node.replica, _STOPPED, own, node_name=node.name))
+
+
+def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
+    """Yield the node id, name and last stop of each machine that has one, even if it is down."""
+    node, replica = context.node, context.node.replica
+    for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
+        is_own = author == node.node_key
+        match _own_stop(node) if is_own else profile_field(replica, author, _STOPPED):
+            case [str(reason), str(hint), int(at_ms)] if abs(
+                node.now().wall_ms - at_ms
+            ) < STOPPED_MS and not has_left(replica.store, author):
+                machine = context.labels()(author) or author.hex()[:8]
+                yield author.hex(), machine, Stop(reason, hint, at_ms)
 
 
 def paused_workers(context: Context) -> Iterator[PausedWorker]:

@@ -20,7 +20,7 @@ from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending
-from mesh.features.reporting.paused_workers import paused_workers
+from mesh.features.reporting.paused_workers import paused_workers, stopped_workers
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import over_budget
 from mesh.operations.context import Context
@@ -124,6 +124,10 @@ class Waits:
             hint = "fix its command, login or quota; it resumes by itself"
             wait = new_wait("worker_paused", f"{name} has paused: {worker['reason']}", hint)
             yield Found({**wait, "by": worker["machine"]}, f"{worker['node_id']} {worker['pid']}")
+        for node_id, machine, stop in stopped_workers(self._context):
+            message = f"a worker on {machine} has stopped: {stop.reason}"
+            wait = new_wait("worker_paused", message, stop.hint, since=iso(stop.at_ms))
+            yield Found({**wait, "by": machine}, f"{node_id} stopped")
 
     def _budget(self, spending: Spending) -> Wait:
         if not self._context.can_see(spending.subtree):
