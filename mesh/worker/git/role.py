@@ -9,7 +9,7 @@ from typing import Final
 
 from attrs import define, evolve
 
-from mesh.core.errors import Conflict, MeshError, UsageError
+from mesh.core.errors import Conflict, MeshError, NotFound
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.process import MECHANICAL
@@ -118,7 +118,7 @@ class RoleHolder:
             client.call("lander_unpublished", {**self.remote.target, "needs_merge": needs_merge})
         except MeshError as error:
             # An older node lacks the operation.
-            if error.code != UsageError.code:
+            if error.code != NotFound.code:
                 raise
 
     def _merge(self, local: str, tip: str) -> str | None:
