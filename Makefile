@@ -68,7 +68,7 @@ PYTEST := $(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8
 # The markers of the tiers after the first.
 LATER := full or slow or bench
 # The time budget of `make slow`.
-MINUTES ?= 20
+MINUTES ?= 30
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
 # One process compiles the tests while mypy runs; otherwise every pytest worker would do that.

@@ -43,7 +43,7 @@ EXAMPLES_PER_MINUTE = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--minutes", type=float, default=20, help="The slow tests' time budget.")
+    parser.addoption("--minutes", type=float, default=30, help="The slow tests' time budget.")
 
 
 @pytest.hookimpl(tryfirst=True)
