@@ -627,6 +627,7 @@ class LandingQueueArgs(TypedDict):
     instead_of: str | None
     under: str | None
     claimed: bool
+    stopped: bool
 
 
 class LandingReceiptArgs(TypedDict):

@@ -90,7 +90,9 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
     replica, backlog = context.node.replica, context.node.tasks
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
-    for task_id in filter(context.can_see, backlog.parked(Stage.LANDING)):
+    is_stopped = args["stopped"]
+    tasks = await stops.with_receipts(context) if is_stopped else backlog.parked(Stage.LANDING)
+    for task_id in filter(context.can_see, tasks):
         target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
         if target is None or delivery is None or under not in lineage(replica.store, task_id):
             continue
@@ -98,7 +100,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             target["branch"] in {args["branch"], args["instead_of"]}
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
-            and backlog.suspension(task_id) is None
+            and (is_stopped or backlog.suspension(task_id) is None)
             and _is_for_lander(context, task_id, target, delivery, args)
         ):
             # In the order of their claims, a later urgent task spoils no prediction.
@@ -194,7 +196,7 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
         "merged": args["merged"] and require_commit(args["merged"]),
         "term": None,
     }
-    target = await stops.admit_pushed(context, task_id)
+    target = await stops.admit_pushed(context, task_id, landing["commit"])
     writes: list[Write] = []
     if landing["merged"]:
         writes.append(AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)))

@@ -18,6 +18,10 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery
+from mesh.features.index.items import State
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import Where, latest_ended
+from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import Target, target_of
 from mesh.features.policy.objections import Objection, is_approved_by_person, objections_to
 from mesh.features.tasks.review import check_writes, release_delivery
@@ -40,6 +44,8 @@ from mesh.worknode.text import from_json
 #: Files that a hold names, and the characters of each, so that it fits in one field.
 HELD_FILES_MAX: Final = 20
 _PATH_CHARACTERS_MAX: Final = 300
+#: The latest cancelled tasks that are searched for a receipt.
+CANCELLED_MAX: Final = 1_000
 
 
 class Held(TypedDict):
@@ -109,12 +115,22 @@ async def hold(context: Context, args: LandingHoldArgs) -> Held:
     return {"is_held": True}
 
 
-async def admit_pushed(context: Context, task_id: WorknodeId) -> Target:
+async def with_receipts(context: Context) -> list[WorknodeId]:
+    """Return the stopped tasks that a lander may have pushed without recording it."""
+    node, is_cancelled = context.node, Where(f"state = {State.CANCELLED}")
+    index, root = await current_index(node), node.replica.store.root
+    _, cancelled = await latest_ended(index, root, is_cancelled, CANCELLED_MAX)
+    suspended = filter(node.tasks.suspension, node.tasks.parked(Stage.LANDING))
+    stopped = dict.fromkeys([*suspended, *(task for _, task in cancelled)])
+    return [task for task in stopped if receipts_of(node.replica, task)]
+
+
+async def admit_pushed(context: Context, task_id: WorknodeId, commit: str) -> Target:
     """
     Prepare to record that a delivery is on its target, and return the target.
 
-    If the delivery has been stopped, the caller must have claimed it for landing before that.
-    Raises Conflict otherwise.
+    If the delivery has been stopped, the caller must have claimed it for landing before that, or
+    *commit* must have a receipt. Raises Conflict otherwise.
     """
     node, replica = context.node, context.node.replica
     target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
@@ -127,7 +143,8 @@ async def admit_pushed(context: Context, task_id: WorknodeId) -> Target:
         author == node.node_key and claim.hlc > delivery.hlc
         for (author, _), claim in state.claims.items()
     )
-    if not has_claimed or delivery.missing_as_delivered:
+    has_receipt = any(receipt["commit"] == commit for receipt in receipts_of(replica, task_id))
+    if not (has_claimed or has_receipt) or delivery.missing_as_delivered:
         raise not_landing(context, task_id)
     if state.is_ended:
         # An ended task cannot be claimed. Delivering it again leaves the cancellation standing.

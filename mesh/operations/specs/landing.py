@@ -202,6 +202,7 @@ _STEPS: Final = (
             help=("Of the finished tasks that wait to be merged, list only those in this subtree."),
         ),
         _flag("claimed", "List only the deliveries that a lander has claimed."),
+        _flag("stopped", "List instead the cancelled or paused deliveries that have a receipt."),
     ),
     _write(
         "landing_claim",

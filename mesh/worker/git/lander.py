@@ -21,6 +21,7 @@ from mesh.worker.git.merge import Merger
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.target import LanderPaused, TargetBranch, TargetFails, TargetJudge, command_of
+from mesh.worker.git.trailers import find_landing
 from mesh.worker.git.turn_runner import NotPublished, PrerequisitePending, TurnRunner
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import LANDER_PAUSED, TARGET_FAILING, Blame, Entry, Trouble
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 POLL_S: Final = 1.0
 #: How often a target that failed is fetched, to see whether it has moved.
 WATCH_S: Final = 10.0
+#: How often stopped deliveries are looked for on the target.
+STOPPED_S: Final = 60.0
 #: The key of the turn that checks the target alone.
 _RECHECK: Final = ""
 _CODES: Final[dict[type[MeshError], str]] = {
@@ -64,6 +67,7 @@ class Lander:
     #: Delivered commits that have landed without a trace in the target's history.
     merged_elsewhere: frozenset[str] = frozenset()
     _watch_at_s: float | None = None
+    _stopped_at_s: float = 0.0
 
     @property
     def remote(self) -> Remote:
@@ -95,6 +99,10 @@ class Lander:
         *upkeep* is called between turns and during long ones. Nothing is done while another process
         lands in this clone.
         """
+        if time.monotonic() >= self._stopped_at_s:
+            self._stopped_at_s = time.monotonic() + STOPPED_S
+            with suppress(MeshError):
+                self._accept_stopped(client)
         queue, recheck = self.queue(client), self._due_recheck(client)
         if recheck is not None or self._next(queue, {}, set()) is not None:
             with suppress(Busy), self.repository.lock("landing", wait=False):
@@ -109,6 +117,25 @@ class Lander:
         if self.target.schedule.is_paused:
             self._explain_pause(client, queue)
         return queue
+
+    def _accept_stopped(self, client: Client) -> None:
+        """Record the pushes of landers that died, if their tasks have since left the queue."""
+        stopped = client.call("landing_queue", {**self.target.selection, "stopped": True})
+        tip, branch = self.remote.fetch(client) if stopped else "", self.remote.branch
+        for delivery in stopped:
+            found = find_landing(self.repository, tip, delivery["key"])
+            if found is None or found[0] not in delivery["receipts"] or delivery["is_held"]:
+                continue
+            (commit, merged), task = found, delivery["id"]
+            with suppress(MeshError):
+                self.remote.clean_up(task, commit, delivered=merged)
+                landing = {"branch": branch, "commit": commit, "merged": merged}
+                client.call("landing_accept", {"node": task, **landing})
+                self.counts["landed"] += 1
+                client.echo(
+                    f"landed {delivery['short']}  {delivery['title'][:50]}  ({commit[:12]} was "
+                    f"pushed to {branch} although the task is stopped)"
+                )
 
     def _dispatch(
         self,
