@@ -22,11 +22,11 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
-from mesh.features.agents.claim_views import Caller, WorkView, work_view
+from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
 from mesh.features.tasks.claim_outcomes import claim_state, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
-from mesh.features.tasks.eligibility import TaskFilter
+from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.ready import count
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.subscriptions import Subscription
@@ -190,8 +190,14 @@ class _Waiter:
 
 
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
-    if context.node.tasks.promised:
+    backlog, selects = context.node.tasks, Eligibility(context, task_filter).selects
+    if backlog.promised:
         return False
+    # An idle job usually waits for the others' tasks, and counting would read every open one.
+    for task in filter(selects, backlog.claimed()):
+        row = backlog.row(task)
+        if row and row.is_task and row.is_open and not is_lease_expired(context, task):
+            return False
     counts = count(context, task_filter)
     return not (counts["ready"] or counts["claimed"] or counts["later"])
 

@@ -165,11 +165,13 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
     async with mesh_of(tmp_path) as mesh:
         anna, calls = mesh.anna, []
         mine, other = [await anna.new(title, kind="project") for title in ("mine", "other")]
+        await anna.do("claim", "busy", node=await anna.new("running", under=mine))
         for count in (100, 400):
             await fill(anna, other, count)
             assert await title_claimed(anna, "idle", under=mine) is None
             with counted_calls() as work:
                 assert not list(offered(anna.context, TaskFilter(under=mine)))
+                assert not worker_queue._is_empty(anna.context, TaskFilter(under=mine))
             calls.append(work.calls)
         assert calls[1] <= calls[0]
 
