@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from capability.ops import NS_CONFIG
@@ -104,7 +103,9 @@ def _hide_cut(text: str, secret: str, *, is_long: bool) -> str:
     """
     head, at = secret[:SECRET_CHARS_MIN], -1
     while (at := text.find(head, at + 1)) >= 0:
-        end = at + len(commonprefix([text[at : at + len(secret)], secret]))  # noqa: RUF071 - no path
+        end = at + len(head)
+        while end - at < len(secret) and text.startswith(secret[end - at], end):
+            end += 1
         if text.startswith("…", end) or (is_long and end == len(text)):
             text = text[:at] + REDACTED + text[end:]
             at += len(REDACTED) - 1
