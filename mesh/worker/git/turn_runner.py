@@ -104,7 +104,8 @@ class TurnRunner:
             and trailers.find_landing(remote.repository, tip, delivery["key"]) is None
         ):
             raise NotPublished(
-                f"commit {commit[:12]} has not been pushed yet by {delivery['by']}",
+                f"commit {commit[:12]} has not been pushed yet by {delivery['by']}, "
+                "or its branch was deleted",
                 hint="it lands when that machine is back online; or run `mesh land` in its clone",
             )
 
