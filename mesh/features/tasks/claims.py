@@ -120,11 +120,7 @@ async def claim_best(
                 "ask an administrator of the mesh for the permission: mesh grant NODE --role worker"
             ),
         )
-    if task_filter.checks and not has_anywhere(context, APPROVE):
-        raise Denied(
-            "you may not check the work of others, which needs the permission APPROVE",
-            hint="ask an administrator of the mesh for it: mesh grant NODE --role validation",
-        )
+    warn_if_unable_to_validate(context, task_filter)
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
         task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
@@ -154,6 +150,15 @@ async def claim_best(
             node.waiting.found(session)
             return work_view(context, task)
     return None
+
+
+def warn_if_unable_to_validate(context: Context, task_filter: TaskFilter) -> None:
+    """Tell a validator why it will get no task. It may still be waiting for its grant."""
+    if task_filter.checks and not has_anywhere(context, APPROVE):
+        context.warn(
+            "checking the work of others needs the permission APPROVE; ask an administrator for "
+            "it: mesh grant NODE --role validation"
+        )
 
 
 async def _confirm(context: Context) -> None:

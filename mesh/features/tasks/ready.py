@@ -19,6 +19,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
+from mesh.features.tasks.claims import warn_if_unable_to_validate
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
@@ -103,7 +104,9 @@ async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list
 
 async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     """Count the unfinished tasks that match the caller's filter, by state such as ready."""
-    return count(context, TaskFilter.of(args))
+    task_filter = TaskFilter.of(args)
+    warn_if_unable_to_validate(context, task_filter)
+    return count(context, task_filter)
 
 
 def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCounts:

@@ -5,6 +5,7 @@ from datetime import datetime, time, timedelta
 import pytest
 
 from mesh.core.errors import Denied
+from mesh.operations.context import Context
 from mesh.worknode.text import id_bytes
 from mesh.worknode.urgency import DAY_MS
 from tests.mesh.features.members import mesh_of
@@ -50,7 +51,7 @@ async def test_checks_go_only_to_other_validators(tmp_path):
         assert await titles(ben, skills="validate") == ["open"]
 
 
-async def test_a_validator_without_approve_is_told_so(tmp_path):
+async def test_a_validator_without_approve_is_told_so(tmp_path, monkeypatch):
     async with mesh_of(tmp_path) as members:
         anna = members.anna
         await anna.do("gate_add", name="tests", run="true")
@@ -58,8 +59,11 @@ async def test_a_validator_without_approve_is_told_so(tmp_path):
         await anna.do("claim", "ada", node=task)
         await anna.do("done", "ada", node=task)
         ben = await members.join("ben", role="member")
-        with pytest.raises(Denied, match="APPROVE"):
-            await ben.do("ready", checks=True, claim=True)
+        warnings = []
+        monkeypatch.setattr(Context, "warn", lambda _, text: warnings.append(text))
+        assert await ben.do("ready", checks=True, claim=True) is None
+        await ben.do("backlog", checks=True)
+        assert ["APPROVE" in text for text in warnings] == [True, True]
         found = {one["title"]: one for one in await ben.do("ready", checks=True, explain=True)}
         check = found["Check: built"]
         assert "APPROVE" in check["why"]
