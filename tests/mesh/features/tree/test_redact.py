@@ -1,6 +1,7 @@
 """A redacted secret disappears from every view, on every node."""
 
 import json
+import re
 
 import pytest
 from attrs import evolve
@@ -85,7 +86,10 @@ async def test_titles_paths_and_exports_keep_no_part_of_the_secret(tmp_path, tai
         outputs = await views(anna, task)
         for name in ("csv", "md"):
             outputs[name] = (await anna.do("export", format=name))["text"]
-        assert not [name for name, text in outputs.items() if "kq7Z" in text or "Cc3" in text]
+        for name, text in outputs.items():
+            # The audit shows the redaction's pointer, a random hash, in base64.
+            readable = re.sub(r'"bytes": "[^"]*"', "", text)
+            assert not re.findall(".{0,80}(?:kq7Z|Cc3).{0,80}", readable), name
         assert (await anna.do("show", node="Rotate (redacted)/Below"))["title"] == "Below"
 
 
