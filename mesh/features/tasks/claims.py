@@ -16,7 +16,7 @@ from attrs import evolve
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from capability.permissions import APPROVE, CLAIM
+from capability.permissions import CLAIM
 from crdt.classes import frozen
 from mesh.core.errors import BackPressure, Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import Confirm
@@ -41,7 +41,13 @@ from mesh.features.memory.handlers import comment_on
 from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
-from mesh.features.tasks.ready import explain, list_ready, offered, offers
+from mesh.features.tasks.ready import (
+    explain,
+    list_ready,
+    offered,
+    offers,
+    warn_if_unable_to_validate,
+)
 from mesh.features.tasks.stacking import may_stack, stackable
 from mesh.features.voting.voters import claim_writes, voter_names
 from mesh.operations.args import (
@@ -150,15 +156,6 @@ async def claim_best(
             node.waiting.found(session)
             return work_view(context, task)
     return None
-
-
-def warn_if_unable_to_validate(context: Context, task_filter: TaskFilter) -> None:
-    """Tell a validator why it will get no task. It may still be waiting for its grant."""
-    if task_filter.checks and not has_anywhere(context, APPROVE):
-        context.warn(
-            "checking the work of others needs the permission APPROVE; ask an administrator for "
-            "it: mesh grant NODE --role validation"
-        )
 
 
 async def _confirm(context: Context) -> None:

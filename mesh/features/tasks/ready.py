@@ -10,6 +10,8 @@ from typing import Final, TypedDict
 import trio
 
 from capability.ids import WorknodeId
+from capability.permissions import APPROVE
+from mesh.features.agents.authority import has_anywhere
 from mesh.features.agents.claim_views import (
     Caller,
     ClaimView,
@@ -19,7 +21,6 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
-from mesh.features.tasks.claims import warn_if_unable_to_validate
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
@@ -107,6 +108,15 @@ async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     task_filter = TaskFilter.of(args)
     warn_if_unable_to_validate(context, task_filter)
     return count(context, task_filter)
+
+
+def warn_if_unable_to_validate(context: Context, task_filter: TaskFilter) -> None:
+    """Tell a validator why it will get no task. It may still be waiting for its grant."""
+    if task_filter.checks and not has_anywhere(context, APPROVE):
+        context.warn(
+            "checking the work of others needs the permission APPROVE; ask an administrator for "
+            "it: mesh grant NODE --role validation"
+        )
 
 
 def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCounts:
