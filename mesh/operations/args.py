@@ -871,6 +871,7 @@ class PullRequestReturnArgs(TypedDict):
     fields: tuple[tuple[str, Any], ...]
     commit: str | None
     feedback: tuple[str, ...]
+    reviewers: tuple[str, ...]
     cause: Literal["review", "conflict", "stale"]
     files: tuple[str, ...]
     question: str | None

@@ -12,6 +12,7 @@ from mesh.features.automation import questions
 from mesh.features.landing.pull_requests import is_proposed, record_write
 from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.waits import lander_claim
+from mesh.features.policy.authorship import reviewer_writes
 from mesh.operations.args import PullRequestResumeArgs, PullRequestReturnArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id
@@ -45,6 +46,7 @@ async def return_(context: Context, args: PullRequestReturnArgs) -> WorkView:
         reason, *more = args["feedback"]
         comments = (from_json({"author": "the pull request", "text": text}) for text in more)
         writes += [Append(task_id, NS_COMMENT, "comments", comment) for comment in comments]
+        writes += reviewer_writes(task_id, args["reviewers"])
         await return_delivery(context, task_id, args["cause"], reason, args["files"], *writes)
     else:
         await context.submit(writes)

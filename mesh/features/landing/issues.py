@@ -7,6 +7,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.landing.pull_requests import ISSUE, IssueLink, issue_of
 from mesh.features.landing.records import require_commit
+from mesh.features.policy.authorship import UNKNOWN_AUTHOR
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
@@ -33,7 +34,7 @@ async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
     fields = {
         "title": args["title"],
         "description": args["description"],
-        "created_by": args["author"],
+        "created_by": args["author"] or UNKNOWN_AUTHOR,
         REPOSITORY: require_commit(args["repository"]),
         ISSUE: {key: value for key, value in args.items() if key in IssueLink.__annotations__},
     }

@@ -24,6 +24,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.triggers.trigger import KIND as TRIGGER
 from mesh.triggers.trigger import SETTINGS
+from mesh.worknode.delivery import DELIVERED
 from mesh.worknode.gates import PREFIX as GATE
 from mesh.worknode.kinds import BUILT_IN_KINDS
 from mesh.worknode.reading import log, read_fields
@@ -37,6 +38,8 @@ from mesh.worknode.view import HIDDEN, kind_of
 VOUCHED: Final = "vouched"
 #: The list of the tasks on which agents were working when they wrote an item's text.
 _SOURCES: Final = "_sources"
+#: The list of the forge's users whose reviews were passed on to a task.
+_REVIEWERS: Final = "_reviewers"
 _CONTEXT: Final = ("title", "description")
 _INSTRUCTIONS: Final = frozenset(
     {*_CONTEXT, "design", "notes", "acceptance_criteria", "comments", "choice", "close_reason"}
@@ -76,9 +79,13 @@ def texts_of(replica: Replica, item: WorknodeId, *, is_context: bool) -> Iterato
             continue
         what = "comment" if key[1] == "comments" else key[1].removeprefix("_text:").lstrip(HIDDEN)
         if isinstance(cell, RegisterCell) and not cell.empty():
-            yield Text(what, replica.author_of(cell.dot), author, cell.hlc, cell.value)
+            # A delivery is a worker's, also on a task that came from a tracker.
+            source = None if key[1] == DELIVERED else author
+            yield Text(what, replica.author_of(cell.dot), source, cell.hlc, cell.value)
         for dot, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
             yield Text(what, replica.author_of(dot), _comment_author(value), hlc, value)
+    for hlc, signer, login in () if is_context else log(replica, item, NS_COMMENT, _REVIEWERS):
+        yield Text("review", signer, str(to_json(login)), hlc, login)
     for step in () if is_context else record.steps:
         # Only a result has (ok, value).
         if isinstance(step.value, tuple):
@@ -129,6 +136,11 @@ def _comment_author(value: Value) -> str | None:
     if isinstance(comment, dict) and "at" in comment:
         return str(comment.get("author") or UNKNOWN_AUTHOR)
     return None
+
+
+def reviewer_writes(task: WorknodeId, logins: Sequence[str]) -> list[Write]:
+    """Return the writes that name the authors of the feedback in the same entry."""
+    return [Append(task, NS_COMMENT, _REVIEWERS, login or UNKNOWN_AUTHOR) for login in logins]
 
 
 def sources_of(replica: Replica, item: WorknodeId) -> list[WorknodeId]:

@@ -88,6 +88,7 @@ PULL_REQUEST_STEPS: Final = (
         _FIELDS,
         _text("commit", "Refuse unless this is the delivered commit.", required=False),
         Argument("feedback", "texts", default=(), help="The feedback, in parts."),
+        Argument("reviewers", "texts", default=(), help="Who wrote the feedback on the forge."),
         Argument("cause", default="review", choices=("review", "conflict", "stale"), help="Why."),
         Argument("files", "texts", default=(), help="The files that conflict."),
         _text("question", "What a person must decide first.", required=False, bytes_max=4_000),

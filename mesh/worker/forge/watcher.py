@@ -248,6 +248,7 @@ class Watcher:
             "commit": task["commit"],
             "fields": pairs(fields),
             "feedback": text.parts(items, pull.url),
+            "reviewers": sorted({review.author for review in action.reviews}),
             "cause": action.cause,
             "files": [valid_unicode(name)[-200:] for name in action.conflicts[:_FILES_MAX]],
             "question": question if action.asks else None,

@@ -23,7 +23,10 @@ _VARIABLES: Final = (
     *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES),
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
-WITHHELD: Final = ("GH_TOKEN", "GITHUB_TOKEN", "GITEA_TOKEN", "SSH_AUTH_SOCK")
+WITHHELD: Final = (
+    *("GH_TOKEN", "GITHUB_TOKEN", "GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN"),
+    *("GITEA_TOKEN", "FORGEJO_TOKEN", "SSH_AUTH_SOCK"),
+)
 _PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 
