@@ -33,6 +33,7 @@ from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
 from mesh.worknode.reading import Readable
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json, id_bytes, id_text
@@ -405,8 +406,11 @@ def _reject_unknown_names(registry: KindRegistry, query: Query) -> None:
         registry.known(kind)
     each_kind: Sequence[str | None] = kinds or [None]
     known = [status for kind in each_kind for status in registry.statuses(kind)]
+    has_stages = not kinds or not CLAIMABLE.isdisjoint(map(registry.canonical_name, kinds))
     for status in any_of(query.status) if known else ():
-        if not is_stage_word(status) and not any(choice_of(status, (one,)) for one in known):
+        if not (has_stages and is_stage_word(status)) and not any(
+            choice_of(status, (one,)) for one in known
+        ):
             hint = alternatives(status, known)
             raise UsageError(f"{status!r:.60} is not a known status", hint=hint)
 
