@@ -185,9 +185,9 @@ def test_markup_stays_inert_everywhere(driver: Browser, running: Machine) -> Non
     commit = {"commit": "a" * 40}
     call(running, "review", node=task, reject=MARKUP, person=True)
     call(running, "claim", node=task, session="agent")
-    call(running, "done", node=task, session="agent", result=MARKUP, **commit)
     patch = f"diff --git a/x b/<img src=x>.html\n@@ -0,0 +1 @@\n+{MARKUP}\n"
     upload(running, task, "change.patch", patch, role="patch", meta=commit)
+    call(running, "done", node=task, session="agent", result=MARKUP, **commit)
     upload(running, task, "<img src=x>.html", MARKUP)
     upload(running, task, "picture.svg", '<svg onload="document.title=`owned`"/>')
     call(running, "file_upload", node=task, name="dot.png", content=PNG)
