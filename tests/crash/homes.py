@@ -47,7 +47,8 @@ async def grant_join(node: Node, join_key: bytes, *, expires_ms: int) -> bytes:
 
 async def ticket_of(node: Node) -> str:
     """Return a ticket issued by a founder."""
-    seed, expires_ms = os.urandom(32), wall_ms() + 600_000
+    # The membership ends with this grant, so it must outlast the longest campaign.
+    seed, expires_ms = os.urandom(32), wall_ms() + 86_400_000
     granted = await grant_join(node, SeedSigner(seed).public, expires_ms=expires_ms)
     with SqliteStore(node.home.database_path) as store:
         entries = [stored.entry for stored in store.entries()]

@@ -296,7 +296,7 @@ async def test_refused_rekey_changes_nothing(tmp_path: Path) -> None:
     with pytest.raises(Conflict, match="ticket is for"):
         rekey_home(Home(b), other, wall_ms())
     with pytest.raises(Precondition, match="expired"):
-        rekey_home(Home(b), good, wall_ms() + 86_400_000)
+        rekey_home(Home(b), good, wall_ms() + 2 * 86_400_000)
     assert {p.name: p.read_bytes() for p in b.iterdir() if p.is_file()} == before
 
 
