@@ -79,9 +79,7 @@ def refusal(rules: Sequence[Host], target: Host, addresses: Sequence[str] = ()) 
     """
     if not any(rule.covers(target) for rule in rules):
         shown = Host(target.name) if target.port in _WEB_PORTS else target
-        sets = (name for name, hosts in registries.FIXED.items() if str(shown) in hosts)
-        setting = next(sets, str(shown))
-        return f"the sandbox refused {shown}; allow it: git config --add mesh.allowHost {setting}"
+        return f"the sandbox refused {shown}; allow it: git config --add mesh.allowHost {shown}"
     for text in addresses:
         address = _address(text)
         is_own = address is not None and (address.is_loopback or address.is_unspecified)

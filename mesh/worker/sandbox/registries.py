@@ -10,8 +10,6 @@ from urllib.parse import urlsplit
 
 from mesh.core.errors import Precondition
 
-FIXED: Final = {
-}
 _PIP: Final = (
     "from pip._internal.models.index import PyPI as i; "
     "print(i.simple_url, 'https://' + i.file_storage_domain)"
@@ -22,15 +20,15 @@ _ASKED: Final = {
     "@npm": (("npm", "config", "get", "registry"),),
 }
 ALL: Final = "@registries"
-NAMES: Final = (*_ASKED, *FIXED, ALL)
+NAMES: Final = (*_ASKED, ALL)
 _ASK_S_MAX: Final = 30
 
 
 def hosts_of(name: str) -> tuple[str, ...]:
     """Return the hosts of a set. Raises Precondition if its package manager is not installed."""
     if name == ALL:
-        return tuple(host for one in NAMES[:-1] for host in FIXED.get(one) or _ask(one))
-    if hosts := FIXED.get(name) or _ask(name):
+        return tuple(host for one in _ASKED for host in _ask(one))
+    if hosts := _ask(name):
         return hosts
     raise Precondition(
         f"mesh.allowHost has {name}, but its package manager did not name its registry",
