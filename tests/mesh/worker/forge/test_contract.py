@@ -62,16 +62,26 @@ def test_a_pull_request_is_opened_once_and_found_in_every_state(site, forge, tmp
     assert merged.merge_commit == site.git("git rev-parse main")
 
 
+def merge(forge, pull):
+    """Return the forge's decision. Gitea gives none while it looks for conflicts."""
+
+    def decision():
+        refusal = forge.merge(pull, squash=True)
+        return [] if refusal and "try again later" in refusal.reason else [refusal]
+
+    return eventually(decision)[0]
+
+
 def test_a_merge_needs_the_rules_and_the_expected_commit(site, forge, tmp_path):
     site.protect(approvals=1)
     push(site, tmp_path)
     pull = propose(forge)
-    assert forge.merge(pull, squash=True).reason
+    assert merge(forge, pull).reason
     site.review("reviewer", pull.number, "approve")
     eventually(lambda: not forge.pull(pull.number).may_conflict)
-    assert forge.merge(evolve(pull, head=site.git("git rev-parse main")), squash=True).reason
+    assert merge(forge, evolve(pull, head=site.git("git rev-parse main"))).reason
     assert forge.pull(pull.number).state is State.OPEN
-    assert forge.merge(pull, squash=True) is None
+    assert merge(forge, pull) is None
     assert forge.pull(pull.number).state is State.MERGED
     assert site.git("git rev-list --count main") == "2"
 
