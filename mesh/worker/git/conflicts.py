@@ -105,18 +105,20 @@ def left_in(change: Change) -> list[str]:
 def marked_in(change: Change) -> list[str]:
     """Return the files to which a change adds conflict markers that git has written."""
     repository = change.repository
-    added = search(repository, change.commit, _MARKER, change.files())
+    # Not against the merge of the bases: where they disagree, that can have the same markers.
+    files = repository.changed_files(change.bases[0], change.commit)
+    added = search(repository, change.commit, _MARKER, files)
     if not added:
         return []
     found = set()
-    before = search(repository, change.bases[0], _MARKER, list(added))
+    before = [search(repository, base, _MARKER, list(added)) for base in change.bases]
     # A merge that differs from both of its parents may have been committed as git left it.
     listing = ("--merges", "-c", "--format=", "--name-only", "--no-show-signature", change.commit)
     merged = {
         path.strip("\n") for path in repository.git.paths("log", *listing, "--not", *change.bases)
     }
     for path, markers in added.items():
-        new = set(markers).difference(before.get(path, ()))
+        new = set(markers).difference(*(old.get(path, ()) for old in before))
         if any(path in merged or _GENERATED.match(marker) for marker in new):
             found.add(path)
     return sorted(found)

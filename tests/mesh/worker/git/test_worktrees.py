@@ -77,6 +77,20 @@ def test_conflicting_prerequisites_are_left_to_the_agent(worker: Workers) -> Non
     assert files_of(member, task) == {"a", "b", "c"}
 
 
+@pytest.mark.parametrize("order", ["sort", "sort -r"])
+def test_markers_between_prerequisites_count_in_any_order(worker: Workers, order: str) -> None:
+    member = worker()
+    before = [member.client.new(name) for name in "ab"]
+    for name, task in zip("ab", before, strict=True):
+        member.do(task, f"echo {name} > shared")
+    report = member.do(
+        member.client.new("Combine", after=before),
+        f"set -- $(git rev-parse HEAD MERGE_HEAD | {order}); git reset -q --hard $1\n"
+        "git merge $2 || git add shared; git commit -qm merged",
+    )
+    assert report.outcome is Outcome.TASK_FAILED and "markers are left in shared" in report.text
+
+
 def test_a_retry_elsewhere_continues_the_pushed_branch(worker: Workers) -> None:
     member = worker("one")
     task = member.client.new("Long")
