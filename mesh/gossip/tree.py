@@ -71,7 +71,7 @@ class Announcements:
         put(self.waiting, lane, (seq, hops), ANNOUNCED_MAX)
 
     def forget_numbers(self) -> None:
-        """Number the authors anew: a message that assigned a number may have been dropped."""
+        """Renumber the authors: a message that assigned a number may have been dropped."""
         self._numbers.clear()
 
     def message_fields(

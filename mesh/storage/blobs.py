@@ -122,7 +122,7 @@ class BlobStore:
         try:
             shutil.copyfile(self.path(digest), temporary)
             if is_executable:
-                # Whoever the umask lets read it may run it.
+                # Grant execute permission wherever the umask grants read permission.
                 mode = temporary.stat().st_mode & 0o777
                 temporary.chmod(mode | (mode & 0o444) >> 2)
             temporary.replace(target)

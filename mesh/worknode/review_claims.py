@@ -40,7 +40,7 @@ def delivering_claims(record: Worknode, state: TaskState) -> dict[Step, _Place]:
     for author, place, attempt in _values(record, state, (NS_PLAIN, DELIVERED_ATTEMPTS, SET)):
         if type(attempt) is not int:
             continue
-        # A lander that queues a lost merge again adds the number anew, later and as its author.
+        # A lander that requeues a lost merge adds the number again, later and as its author.
         own = state.claims.get((author, attempt))
         for claim in [own] if own else [c for c in state.claims.values() if c.attempt == attempt]:
             releases = (s for s in record.steps if s.code == OP_RELEASE and claim.at in s.cites)
@@ -76,7 +76,7 @@ def _returns(record: Worknode, state: TaskState) -> Iterator[tuple[_Place, int]]
     """
     Yield the place of each step that offered the task again, and its author's last attempt.
 
-    Whoever has seen the step claims with a higher number.
+    A node that has seen the step claims with a higher number.
     """
 
     def seen_by(author: NodeKey, place: _Place) -> tuple[_Place, int]:

@@ -50,7 +50,7 @@ _BUILT_IN: Final = frozenset(field.name for field in BUILT_IN_KINDS["task"].fiel
 _PROMPTING: Final = CLAIMABLE | {"project", "swarm", "department", "decision"}
 _AUTHOR_KEYS: Final = ("created_by", "author", "user", "reporter", "creator")
 _SOURCE_KEYS: Final = ("source_id", "created_by")
-#: Whoever changes or clears one of these changes whose text the item seems to be.
+#: A write to one of these fields changes the apparent author of the item.
 _PROVENANCE: Final = frozenset(
     {*_AUTHOR_KEYS, *_SOURCE_KEYS, "source_extra", "external_ref", TRIGGER}
 )

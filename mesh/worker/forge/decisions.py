@@ -44,7 +44,7 @@ def step_for(
     if state is State.MERGED and stage is not Stage.DONE:
         return Step.COMPLETE
     if state is State.OPEN and is_over:
-        # Whoever reopens it after that wants it open.
+        # A later reopening is deliberate.
         return Step.CLOSE if recorded == State.OPEN else Step.NOTHING
     if state == recorded:
         is_waiting = state is State.OPEN and stage is Stage.LANDING and is_proposed

@@ -112,7 +112,7 @@ class Gitea(Rest):
 
     def notes(self, number: int, review: Review) -> list[Note]:
         def parse(found: Any) -> Note | None:
-            # A reply is filed under the review that it answers, whoever wrote it.
+            # A reply is filed under the review that it answers, regardless of its author.
             if login(found["user"]) != review.author:
                 return None
             line = int(found["position"] or found["original_position"]) or None

@@ -64,7 +64,7 @@ class PrePush:
             return None
         shell, is_stopping = self.shell, worktree is None and self.shell.stopping.is_set()
         if is_stopping:
-            # The work of an interrupted attempt should still reach whoever takes the task over.
+            # The work of an interrupted attempt should still reach the next worker.
             shell = evolve(shell, timeout_s=SHUTDOWN_S_MAX, stopping=threading.Event())
         with ExitStack() as resources:
             result = None

@@ -74,7 +74,7 @@ def refusal(rules: Sequence[Host], target: Host, addresses: Sequence[str] = ()) 
     Return why *target* is refused, or None if it is allowed.
 
     Ask first without *addresses*, since even looking a name up sends it out, and again with those
-    that it resolves to. Whoever controls a listed name must not be able to point it at this
+    that it resolves to. The owner of a listed name must not be able to point it at this
     machine, or at a cloud's metadata service.
     """
     if not any(rule.covers(target) for rule in rules):
