@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import json
 import os
-import signal
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,11 +21,11 @@ from attrs import define, field, frozen
 
 from mesh.storage import Home
 from tests.cli.forked import run_mesh
+from tests.killing import kill
 
 REPOSITORY: Final = Path(__file__).resolve().parents[2]
 COMMAND_S_MAX: Final = 90.0
 CALL_S_MAX: Final = 40.0
-STOP_S_MAX: Final = 5.0
 
 
 @frozen
@@ -200,7 +198,7 @@ class Machine:
         self._call.close()
         pid = self.process
         if pid is not None:
-            _kill(pid)
+            kill(pid)
 
 
 def _is_node_of(pid: int, path: Path) -> bool:
@@ -210,22 +208,6 @@ def _is_node_of(pid: int, path: Path) -> bool:
     except OSError:
         return False
     return b"cli.daemon.main" in arguments and os.fsencode(path) in arguments
-
-
-def _kill(pid: int) -> None:
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGKILL)
-    deadline_s = time.monotonic() + STOP_S_MAX
-    while time.monotonic() < deadline_s:
-        try:
-            os.kill(pid, 0)
-            state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
-        except (ProcessLookupError, FileNotFoundError):
-            return
-        if state == "Z":
-            # A zombie, which its new parent will reap.
-            return
-        time.sleep(0.01)
 
 
 # -- waiting ------------------------------------------------------------------------------------

@@ -5,13 +5,13 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import signal
 import subprocess
 import time
 from pathlib import Path
 from typing import Any
 
 from tests.cli.forked import run_mesh
+from tests.killing import kill
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Options for a node that uses only loopback, on a free port.
@@ -72,12 +72,11 @@ class Machine:
         pid = self.pid
         if pid is None or not is_process_of(pid, self.home):
             return
-        if Path(f"/proc/{pid}/task/{pid}/children").read_text():
+        if _has_children(pid):
             # A clean shutdown also ends the processes that the node supervises.
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self.run("down")
-        with contextlib.suppress(ProcessLookupError):
-            os.kill(pid, signal.SIGKILL)
+        kill(pid)
 
     def wait_for_sync(self, seconds: float = 20.0) -> dict[str, Any]:
         """Wait until some peer is in sync, and return the status."""
@@ -96,3 +95,12 @@ def is_process_of(pid: int, home: Path) -> bool:
         return os.fsencode(home) in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
+
+
+def _has_children(pid: int) -> bool:
+    """Whether the process has a child. The kernel lists a child under the thread that forked it."""
+    try:
+        return any(file.read_text() for file in Path(f"/proc/{pid}/task").glob("*/children"))
+    except OSError:
+        # A thread has just ended, and its children have moved to another.
+        return True

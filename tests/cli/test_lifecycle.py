@@ -7,6 +7,7 @@ import stat
 from collections.abc import Callable
 
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.killing import kill
 
 WORKNODE_KEYS = {
     *("id", "kind", "title", "parent", "path", "status", "priority", "fields"),
@@ -98,12 +99,9 @@ def test_busy_port_is_reported_in_one_line(founded: Machine) -> None:
 
 
 def test_killed_node_restarts_despite_its_stale_socket(running: Machine) -> None:
-    import os
-    import signal
-
     task = running.ok("create", "Kept")
     assert running.pid is not None
-    os.kill(running.pid, signal.SIGKILL)
+    kill(running.pid)
     assert running.ok("show", task["id"])["title"] == "Kept"
     running.ok("up", *LOOPBACK_ONLY)
     assert running.ok("status")["running"] is True

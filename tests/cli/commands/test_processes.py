@@ -16,6 +16,7 @@ import pytest
 
 from mesh.observe.processes import inspect_process
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.killing import kill
 
 #: Prints a line, and exits on SIGTERM.
 _WORKER = "import os, time; print('at work', os.environ['KEY'], flush=True); time.sleep(600)"
@@ -146,8 +147,8 @@ def test_a_killed_node_finds_its_processes_again(ready: Machine) -> None:
     kept = ready.ok("spawn", "--name", "kept", "--", "sleep", "600")
     lost = ready.ok("spawn", "--name", "lost", "--", "sleep", "601")
     assert ready.pid is not None
-    os.kill(ready.pid, signal.SIGKILL)
-    os.kill(lost["pid"], signal.SIGKILL)
+    kill(ready.pid)
+    kill(lost["pid"])
     # `ps` works without the node.
     assert [process["name"] for process in ready.ok("ps")] == ["kept"]
     ready.ok("up", *LOOPBACK_ONLY)
@@ -225,7 +226,7 @@ def test_other_nodes_see_a_process_but_cannot_control_it(
     assert (process["name"], process["node"], process["memory_bytes"]) == ("sleep", "acme", None)
     assert "acme" in other.fails(5, "stop", "sleep")["message"]
     assert ready.pid is not None
-    os.kill(ready.pid, signal.SIGKILL)
+    kill(ready.pid)
     # The process still runs, but its node is gone, so its status is unknown.
     _until(lambda: other.ok("ps") == [])
     assert other.ok("ps", "--all")[0]["status"] == "unknown"
