@@ -185,10 +185,10 @@ def refuse_own(app: App, items: list[Item]) -> None:
 
 
 def _update(app: App, report: _Report, line: int, row: Row, current: Row) -> None:
-    edited = [
+    edited: list[str] = [
         name
         for name in _EDITABLE
-        if _normalized(name, row.get(name, current[name])) != current[name]
+        if name in row and current[name] not in (row[name], _normalized(name, row[name]))
     ]
     if row["updated"] == current["updated"]:
         # The last part of a path follows the title.

@@ -26,6 +26,16 @@ def edited(text: str, changes: dict[str, dict[str, str]], *new: dict[str, str]) 
     return out.getvalue().encode("cp1252")
 
 
+def test_an_unedited_status_of_another_kind_is_not_written(tmp_path: Path) -> None:
+    """For a task, `resolved` would be a synonym of `completed`."""
+    app = App()
+    app.set_home(founded(tmp_path / "a"))
+    app.call("create", {"title": "Crash", "kind": "issue", "set": [["status", "resolved"]]})
+    data = edited(app.call("export", {"format": "csv"})["text"], {})
+    found = apply_edits(app, exported_rows(data), {"dry_run": False, "under": None})
+    assert found is not None and found["updated"] == 0
+
+
 def test_only_edited_cells_are_written(tmp_path: Path) -> None:
     app, options = App(), {"dry_run": False, "under": None}
     app.set_home(founded(tmp_path / "a"))
