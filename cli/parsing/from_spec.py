@@ -109,7 +109,7 @@ def _parameters(argument: Argument) -> Iterator[click.Parameter]:
 
 def help_of(argument: Argument) -> str:
     """Return an option's help, with its default."""
-    hides_default = argument.default in (None, (), False) or argument.name == "limit"
+    hides_default = argument.default in (None, (), False, "") or argument.name == "limit"
     return argument.help if hides_default else f"{argument.help} Default: {argument.default}."
 
 

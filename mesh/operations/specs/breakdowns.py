@@ -28,7 +28,12 @@ FAMILY: Final = Family(
                     choices=("on", "off"),
                     help="Turn the approval on or off. Without it, the setting is shown.",
                 ),
-                Argument("on", value="ITEM", help="The project or goal. Default: all."),
+                Argument(
+                    "on",
+                    option="--on/--under",
+                    value="ITEM",
+                    help="The project or goal. Default: all.",
+                ),
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",

@@ -59,6 +59,7 @@ FAMILY: Final = Family(
                 ),
                 Argument(
                     "on",
+                    option="--on/--under",
                     value="ITEM",
                     help=(
                         "The subtree whose stuck work these contacts are notified about. Default: "

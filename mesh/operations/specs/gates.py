@@ -10,6 +10,7 @@ _MISSING: Final = (3, "no such item")
 _DENIED: Final = (6, "permission denied")
 _ON: Final = Argument(
     "on",
+    option="--on/--under",
     value="ITEM",
     help="The subtree whose tasks must pass the gate. Default: all tasks.",
 )

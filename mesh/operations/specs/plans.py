@@ -11,6 +11,7 @@ _DENIED: Final = (6, "permission denied")
 _SHOWN: Final = "`id, short, title, of, phase, phases, agents, files_max, auto`"
 _ON: Final = Argument(
     "on",
+    option="--on/--under",
     value="ITEM",
     help="The subtree whose tasks the plan applies to. Default: all tasks.",
 )

@@ -40,3 +40,16 @@ def test_help_all_refuses_a_topic() -> None:
 
 def test_every_command_is_in_one_section() -> None:
     assert sorted(name for names in COMMANDS.values() for name in names) == sorted(SUMMARIES)
+
+
+@pytest.mark.parametrize("command", ["gate add", "plan show", "escalation set"])
+def test_under_is_accepted_where_on_names_a_subtree(
+    command: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(App(), [*command.split(), "--help"]) == 0
+    assert "--on, --under ITEM" in capsys.readouterr().out
+
+
+def test_an_empty_default_is_not_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(App(), ["recover", "--help"]) == 0
+    assert not re.search(r"Default:\s+\.", capsys.readouterr().out)
