@@ -1,4 +1,4 @@
-"""Operations as methods. docs/reference/cli.md describes their arguments and results."""
+"""Operations as methods. docs/reference/cli.md lists them, with their results."""
 
 from __future__ import annotations
 
