@@ -44,7 +44,12 @@ from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
 from mesh.core.ports import LogReader
 from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.messages import EXT_NAME, GoodbyeCode, Hello, Join
-from mesh.replica.bootstrap.sender import FEATURE_BOOTSTRAP, FEATURE_PAGED_STATES, FEATURE_STATES
+from mesh.replica.bootstrap.sender import (
+    FEATURE_BOOTSTRAP,
+    FEATURE_EVICTED_FILES,
+    FEATURE_PAGED_STATES,
+    FEATURE_STATES,
+)
 from mesh.replica.replica import RESTORED, RULES_VERSION, Replica
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
@@ -60,6 +65,7 @@ FEATURES: Final = (
     | FEATURE_BOOTSTRAP
     | FEATURE_STATES
     | FEATURE_PAGED_STATES
+    | FEATURE_EVICTED_FILES
     | FEATURE_FILES
     | FEATURE_CONFIRM
     | FEATURE_PROGRESS

@@ -139,7 +139,7 @@ class Triggers:
         Tasks evicted to disk are skipped if they last changed before all triggers were defined.
         """
         records = self.store.worknodes
-        self._candidates.update(records.packed_matching(lambda _: True), records.hot())
+        self._candidates.update(records.resident())
         # Deadlines concern only open tasks.
         starts = [one.since_ms for one in self.known.values() if one.type in {"event", "idle"}]
         if starts and records.finished:

@@ -7,7 +7,7 @@ the most urgent task that waits for it.
 
 The backlog is an incremental index over the store: a query re-reads only the items that have
 changed. Backoff, expiry and the state of ancestors are evaluated at query time. It keeps no rows
-for finished tasks that the store has evicted to disk.
+for items that the store has evicted to disk.
 """
 
 from __future__ import annotations
@@ -793,7 +793,8 @@ class Backlog:
         return (*self._open_needs(node), *below)
 
     def _open_needs(self, node: WorknodeId) -> tuple[WorknodeId, ...]:
-        row = self._rows.get(node)
+        # An evicted file or result may be blocked, and pass that on to tasks below it.
+        row = self.row(node) if node in self._blockers else self._rows.get(node)
         # Most tasks have no dependencies.
         if row is None or (not row.needs and node not in self._blockers):
             return ()

@@ -9,7 +9,6 @@ file support replicate and ignore. Whether the bytes are present never affects t
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,7 +16,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.cells import SET, Cell, DotCell, dot_entry
-from crdt.classes import define, field, frozen
+from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.worknode.reading import FieldReader
 from mesh.worknode.store import Store
@@ -139,36 +138,3 @@ def _holders(store: Store, cell: Cell | None) -> frozenset[NodeKey]:
     # A node can confirm only its own copy.
     added = ((store.order(dot_entry(dot))[0], value) for dot, (_, value) in cell.dots.items())
     return frozenset(author for author, value in added if value == author)
-
-
-@define
-class FileIndex:
-    """An incrementally updated index of the metadata of all attached files, by id and by hash."""
-
-    store: Store
-    records: dict[WorknodeId, FileRecord] = field(factory=dict, repr=False)
-    #: Hashes whose records have changed. The reader empties the set.
-    changed: set[bytes] = field(factory=set, repr=False)
-    _by_digest: dict[bytes, set[WorknodeId]] = field(factory=dict, repr=False)
-    _stale: set[WorknodeId] = field(init=False, repr=False)
-
-    def __attrs_post_init__(self) -> None:
-        self._stale = self.store.follow()
-        self._stale.update(self.store.unfinished())
-
-    def refresh(self, most: int = sys.maxsize) -> bool:
-        """Update the file index for up to *most* changed items; return whether none remain."""
-        for _ in range(min(most, len(self._stale))):
-            node = self._stale.pop()
-            if (old := self.records.pop(node, None)) is not None:
-                self._by_digest[old.digest].discard(node)
-                self.changed.add(old.digest)
-            if (new := file_record(self.store, node)) is not None:
-                self.records[node] = new
-                self._by_digest.setdefault(new.digest, set()).add(node)
-                self.changed.add(new.digest)
-        return not self._stale
-
-    def with_digest(self, digest: bytes) -> list[FileRecord]:
-        """Return the attached files whose content has this hash, as of the last `refresh`."""
-        return [self.records[node] for node in sorted(self._by_digest.get(digest, ()))]

@@ -1,9 +1,9 @@
 """
-Finished tasks whose records have been evicted from memory to the page store.
+Finished tasks, files and results whose records have been evicted from memory to the page store.
 
-What remains in memory is an index from id to page, at 20 bytes per task, and the reverse edges of
-their dependencies. A task that changes again is removed from the index and becomes an ordinary
-record; its old copy stays unused in the page.
+What remains in memory is an index from id to page, at 20 bytes per item, and 36 bytes per link: a
+task's dependency or a file's content. An item that changes again is removed from the index and
+becomes an ordinary record; its old copy stays unused in the page.
 """
 
 from __future__ import annotations
@@ -22,14 +22,19 @@ from mesh.worknode.pages import Page
 
 #: Records per page. Reading one decodes the whole page, which takes 0.1 ms.
 PAGE_TASKS: Final = 32
+#: A page ends early once its records have this size, since a result can have megabytes.
+_PAGE_BYTES: Final = 128 * 1024
 #: Decoded pages that are cached, at about 20 KB each.
 _CACHED_PAGES_MAX: Final = 64
 #: An index row is a task's id followed by its page number.
 _NUMBER_BYTES: Final = 4
 _ROW_BYTES: Final = WORKNODE_BYTES + _NUMBER_BYTES
-#: The two fields by which a task can name another.
+#: A link is a key, which names the target and the field, followed by an index row.
+_LINK_BYTES: Final = WORKNODE_BYTES + _ROW_BYTES
+#: The two fields by which a task can name another, and the one by which a file names its hash.
 DEPENDS_ON: Final = b"d"
 BLOCKS: Final = b"b"
+CONTENT: Final = b"c"
 
 
 @define(eq=False)
@@ -43,8 +48,8 @@ class FinishedTasks:
     _buckets: dict[int, bytes] = field(factory=dict, repr=False)
     #: For each page, in the order of eviction: the timestamp of its most recently changed record.
     _latest: dict[int, int] = field(factory=dict, repr=False)
-    #: By field and target: index rows of the tasks that named the target when they were evicted.
-    _links: dict[bytes, bytes] = field(factory=dict, repr=False)
+    #: Concatenated links by the first 12 bits of the key, as they were when the items were evicted.
+    _links: dict[int, bytes] = field(factory=dict, repr=False)
     _count: int = 0
     _cache: dict[int, Page] = field(factory=dict, repr=False)
 
@@ -59,7 +64,14 @@ class FinishedTasks:
 
     def changed_since(self, since_hlc: int) -> Iterator[WorknodeId]:
         """Yield the tasks of the pages with a change at or after *since_hlc*, a page at a time."""
-        for number in [number for number, hlc in self._latest.items() if hlc >= since_hlc]:
+        return self._in_pages([number for number, hlc in self._latest.items() if hlc >= since_hlc])
+
+    def newest_first(self) -> Iterator[WorknodeId]:
+        """Yield the items that are evicted now, the last evicted first, a page at a time."""
+        return self._in_pages([*reversed(self._latest)])
+
+    def _in_pages(self, numbers: Iterable[int]) -> Iterator[WorknodeId]:
+        for number in numbers:
             nodes = self._page(number).nodes
             yield from (node for node in nodes if self.page_number(node) == number)
 
@@ -71,7 +83,7 @@ class FinishedTasks:
     def page_number(self, node: bytes) -> int | None:
         """Return the number of the disk page that stores an evicted task; None if not evicted."""
         rows = self._buckets.get(_bucket_of(node)) if self._count else None
-        if rows is None or (start := _find(rows, node)) < 0:
+        if rows is None or (start := _find(rows, node, _ROW_BYTES)) < 0:
             return None
         return int.from_bytes(rows[start + WORKNODE_BYTES : start + _ROW_BYTES], "big")
 
@@ -101,8 +113,15 @@ class FinishedTasks:
         leaves: Mapping[WorknodeId, bytes],
         latest_hlc: int,
     ) -> None:
-        """Store serialized records of finished tasks, with their hashes, as one new disk page."""
-        page = Page.of(rows, leaves)
+        """Store serialized records, with their hashes, as a new page, or several if big."""
+        start, size = 0, 0
+        for end, (_, packed) in enumerate(rows, 1):
+            size += len(packed)
+            if size >= _PAGE_BYTES or end == len(rows):
+                self._add_page(Page.of(rows[start:end], leaves), leaves, latest_hlc)
+                start, size = end, 0
+
+    def _add_page(self, page: Page, leaves: Mapping[WorknodeId, bytes], latest_hlc: int) -> None:
         fields = (b"".join(page.nodes), page.leaves, page.marks, page.data)
         number = self.pages.add(encode_trusted(fields))
         self._latest[number] = latest_hlc
@@ -110,28 +129,24 @@ class FinishedTasks:
             bucket, row = _bucket_of(node), node + number.to_bytes(_NUMBER_BYTES, "big")
             self._buckets[bucket] = self._buckets.get(bucket, b"") + row
             self.hash_sum += int.from_bytes(leaves[node], "big")
-        self._count += len(rows)
+        self._count += len(page.nodes)
 
-    def link(self, task: WorknodeId, by_field: bytes, targets: Iterable[WorknodeId]) -> None:
-        """
-        Record that an evicted task names *targets* in *by_field*, `DEPENDS_ON` or `BLOCKS`.
+    def link(self, item: WorknodeId, by_field: bytes, target: bytes) -> None:
+        """Record that an evicted item names *target*, so that it is found without a disk read."""
+        key = _link_key(target, by_field)
+        self._links[_bucket_of(key)] = self._links.get(_bucket_of(key), b"") + key + self._row(item)
 
-        It can then be found from each of them without reading the disk.
-        """
-        for target in targets:
-            key = by_field + target
-            self._links[key] = self._links.get(key, b"") + self._row(task)
-
-    def linking_to(self, target: WorknodeId, by_field: bytes) -> list[WorknodeId]:
-        """
-        Return the tasks evicted to disk whose `depends_on` or `blocks` field lists *target*.
-
-        *by_field* selects the field: `DEPENDS_ON` or `BLOCKS`.
-        """
-        joined = self._links.get(by_field + target, b"")
-        rows = (joined[start : start + _ROW_BYTES] for start in range(0, len(joined), _ROW_BYTES))
-        # A task that has changed since is no longer in the same page.
-        return [task for row in rows if row == self._row(task := WorknodeId(row[:WORKNODE_BYTES]))]
+    def linking_to(self, target: bytes, by_field: bytes) -> list[WorknodeId]:
+        """Return the evicted items that name *target* in `DEPENDS_ON`, `BLOCKS` or `CONTENT`."""
+        key, found = _link_key(target, by_field), []
+        links, start = self._links.get(_bucket_of(key), b""), 0
+        while (start := _find(links, key, _LINK_BYTES, start)) >= 0:
+            row = links[start + WORKNODE_BYTES : start + _LINK_BYTES]
+            # An item that has changed since is no longer in the same page.
+            if row == self._row(item := WorknodeId(row[:WORKNODE_BYTES])):
+                found.append(item)
+            start += _LINK_BYTES
+        return found
 
     def _row(self, task: WorknodeId) -> bytes:
         number = self.page_number(task)
@@ -142,26 +157,23 @@ class FinishedTasks:
         leaf = self.leaf(node)
         if leaf is not None:
             rows = self._buckets[_bucket_of(node)]
-            start = _find(rows, node)
+            start = _find(rows, node, _ROW_BYTES)
             self._buckets[_bucket_of(node)] = rows[:start] + rows[start + _ROW_BYTES :]
             self.hash_sum -= int.from_bytes(leaf, "big")
             self._count -= 1
 
     def dump(self) -> Value:
         """Return the index, for a snapshot."""
-        links = tuple(self._links), tuple(self._links.values())
-        return hex(self.hash_sum), tuple(self._buckets.items()), tuple(self._latest.items()), links
+        buckets, links = tuple(self._buckets.items()), tuple(self._links.items())
+        return hex(self.hash_sum), buckets, tuple(self._latest.items()), links
 
     def restore(self, dumped: Any) -> None:
         """Load the result of `dump`. Raises TypeError or ValueError if it is malformed."""
         hash_sum, buckets, latest, links = dumped
-        self._links = dict(zip(*links, strict=True))
         self.hash_sum = int(hash_sum, 16)
-        self._buckets = {index(bucket): rows for bucket, rows in buckets}
+        self._buckets = _checked_buckets(buckets, _ROW_BYTES)
         self._latest = {index(number): index(hlc) for number, hlc in latest}
-        joined = (*self._buckets.values(), *self._links.values())
-        if any(type(rows) is not bytes or len(rows) % _ROW_BYTES for rows in joined):
-            raise ValueError("the snapshot's index of finished tasks is truncated or malformed")
+        self._links = _checked_buckets(links, _LINK_BYTES)
         self._count = sum(map(len, self._buckets.values())) // _ROW_BYTES
 
     def _page(self, number: int) -> Page:
@@ -186,9 +198,34 @@ def _bucket_of(node: bytes) -> int:
     return int.from_bytes(node[:2], "big") >> 4
 
 
-def _find(rows: bytes, node: bytes) -> int:
-    """Return the offset of the fixed-size index row that starts with the id *node*, or -1."""
-    start = rows.find(node) if len(node) == WORKNODE_BYTES else -1
-    while start > 0 and start % _ROW_BYTES:
-        start = rows.find(node, start + 1)
+def _link_key(target: bytes, by_field: bytes) -> bytes:
+    # Targets are hashes, so their first 15 bytes identify them.
+    return target[: WORKNODE_BYTES - 1].ljust(WORKNODE_BYTES - 1) + by_field
+
+
+def _find(rows: bytes, key: bytes, row_bytes: int, start: int = 0) -> int:
+    """Return the offset of the first row from *start* on that begins with the id *key*, or -1."""
+    start = rows.find(key, start) if len(key) == WORKNODE_BYTES else -1
+    while start > 0 and start % row_bytes:
+        start = rows.find(key, start + 1)
     return start
+
+
+def _checked_buckets(dumped: Any, row_bytes: int) -> dict[int, bytes]:
+    buckets = {index(bucket): rows for bucket, rows in dumped}
+    if any(type(rows) is not bytes or len(rows) % row_bytes for rows in buckets.values()):
+        raise ValueError("the snapshot's index of finished tasks is truncated or malformed")
+    return buckets
+
+
+def upgraded(dumped: Any) -> Any:
+    """Convert an index of snapshot format 8, which has the rows of each link target apart."""
+    *rest, (targets, joined) = dumped
+    links: dict[int, list[bytes]] = {}
+    for target, rows in zip(targets, joined, strict=True):
+        key = _link_key(target[1:], target[:1])
+        starts = range(0, len(rows), _ROW_BYTES)
+        links.setdefault(_bucket_of(key), []).extend(
+            key + rows[at : at + _ROW_BYTES] for at in starts
+        )
+    return *rest, [(bucket, b"".join(rows)) for bucket, rows in links.items()]

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from capability.ids import WorknodeId
-from capability.ops import MODE_CONSENSUS, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
+from capability.ops import MODE_CONSENSUS, NS_COMMENT, NS_PLAIN, NS_SELF, NS_WORK, OP_CLAIM
 from capability.succession import Seat, seats
 from crdt.cells import (
     COUNTER,
@@ -32,11 +32,11 @@ _UNCHECKED_BYTES_MAX: Final = 4_096
 #: Flags in the first byte of a packed record, which can be read without unpacking it.
 _CREATED: Final = 1
 _CLAIMED: Final = 4
-#: The task is finished and affects no other. A finished record does not always have this flag.
+#: The item is finished and affects no other. A finished record does not always have this flag.
 _FINISHED: Final = 8
 #: Like `_FINISHED`, but the task has dependencies, which indexes must know until it is evicted.
 _OVER_LINKED: Final = 16
-#: The flags reported for a finished task that is on disk; it may not have been claimed.
+#: The flags reported for a finished item that is on disk; it may not have been claimed.
 EVICTED_MARK: Final = _CREATED | _CLAIMED | _FINISHED
 
 
@@ -47,6 +47,8 @@ PERMITS: Final[CellKey] = (NS_WORK, "_permits", SET)
 SUCCESSIONS: Final[CellKey] = (NS_WORK, "_successions", SET)
 #: Kinds that agents can claim.
 CLAIMABLE: Final = frozenset({"task", "subtask"})
+#: Kinds that hold what a task has produced: files, such as logs and patches, and long results.
+_OUTPUTS: Final = frozenset({"artefact", "result"})
 #: Statuses in which a task no longer blocks its dependants.
 CLOSED: Final = frozenset({COMPLETED, "cancelled"})
 _STATUS: Final[CellKey] = (NS_WORK, "status", REGISTER)
@@ -180,14 +182,15 @@ def has_links(record: Worknode) -> bool:
 
 def is_finished(record: Worknode, order: EntryOrder) -> bool:
     """
-    Return whether an item is a completed or cancelled task that the scheduler can forget.
+    Return whether the scheduler can forget an item: a completed or cancelled task, or an output.
 
     That excludes tasks that limit claims on their subtasks. It also excludes exclusive tasks, whose
     state a late permit can change.
     """
-    # Most open tasks have no steps. An exclusive task's state can change without one.
-    if not record.steps or record.is_exclusive or _AGENTS_MAX in record.cells:
+    if record.is_exclusive or _AGENTS_MAX in record.cells:
         return False
+    if not record.steps:
+        return _is_plain_output(record)
     if any(item.kind not in CLAIMABLE for item in record.creates.values()):
         return False
     state, status = record.task_state(order), record.cells.get(_STATUS)
@@ -195,6 +198,17 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
         state.status if state.highest_attempt or status is None else getattr(status, "value", None)
     )
     return found in CLOSED
+
+
+def _is_plain_output(record: Worknode) -> bool:
+    """Return whether an item is a file or result without a status, dependencies or rules."""
+    kinds = {item.kind for item in record.creates.values()}
+    return (
+        bool(kinds)
+        and kinds <= _OUTPUTS
+        and not has_links(record)
+        and all(key[0] in {NS_PLAIN, NS_COMMENT} for key in record.cells)
+    )
 
 
 def with_finished_flag(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:
@@ -273,7 +287,7 @@ def is_created(mark: int) -> bool:
 
 def has_finished_flag(mark: int) -> bool:
     """
-    Return whether a serialized item's flag byte (*mark*) shows a finished task.
+    Return whether a serialized item's flag byte (*mark*) shows a finished task or an output.
 
     A finished task with dependency links has another flag, and gives False.
     """

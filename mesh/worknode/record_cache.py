@@ -3,7 +3,7 @@ The record cache: recently changed items as objects, and all others packed into 
 
 An item with ten fields takes 3 KiB as Python objects and 0.5 KiB packed. Everything is packed at
 start-up, and `cool` later packs the least recently changed records. Records from a snapshot stay in
-its pages (`mesh.worknode.pages`), and finished tasks are evicted to disk
+its pages (`mesh.worknode.pages`), and finished tasks, files and results are evicted to disk
 (`mesh.worknode.finished_tasks`). Readers get a temporary copy; only a record from `warm` may be
 changed.
 """
@@ -146,7 +146,7 @@ class RecordCache(Generic[Record]):
         return is_resident or node in self.finished
 
     def __iter__(self) -> Iterator[WorknodeId]:
-        return iter([*self.finished, *self._paged, *self._loose, *self._hot])
+        return iter([*self.finished, *self.resident()])
 
     def __len__(self) -> int:
         return len(self._hot) + len(self._paged) + len(self._loose) + len(self.finished)
@@ -161,6 +161,10 @@ class RecordCache(Generic[Record]):
     def hot(self) -> Mapping[WorknodeId, Record]:
         """Return the records kept as mutable objects. Do not change the cache while iterating."""
         return self._hot
+
+    def resident(self) -> list[WorknodeId]:
+        """Return the ids of all records that are not evicted."""
+        return [*self._paged, *self._loose, *self._hot]
 
     def packed_matching(self, is_wanted: Callable[[int], bool]) -> list[WorknodeId]:
         """

@@ -475,12 +475,12 @@ class Store:
         return self.position(node), created.hlc, order, dot_index(at), node
 
     def unfinished(self) -> list[WorknodeId]:
-        """Return the ids of all items except tasks flagged as finished, without decoding any."""
+        """Return the ids of all items except those flagged as finished, without decoding any."""
         packed = self.worknodes.packed_matching(lambda mark: not has_finished_flag(mark))
         return list(dict.fromkeys((*packed, *self.worknodes.hot(), *sorted(self.maybe_unapproved))))
 
     def is_flagged_finished(self, node: WorknodeId) -> bool:
-        """Return whether an item is stored serialized and flagged as a finished task."""
+        """Return whether an item is stored serialized and flagged as finished."""
         return has_finished_flag(self.worknodes.mark(node) or 0)
 
     def flag_if_finished(self, node: WorknodeId) -> None:

@@ -1,4 +1,4 @@
-"""Subtree walks that skip finished tasks, which are not in memory."""
+"""Subtree walks that skip finished tasks, files and results, which are not in memory."""
 
 from __future__ import annotations
 

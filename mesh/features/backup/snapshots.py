@@ -14,7 +14,7 @@ from mesh.core.inputs import Seal
 from mesh.core.progress import Report
 from mesh.node.node import Node
 from mesh.node.polling import poll
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.record import is_evictable
 
@@ -48,8 +48,9 @@ class SnapshotScheduler:
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
         if self._is_first:
-            # A snapshot that 0.1.0 wrote or sent holds all finished tasks.
+            # An older version's snapshot holds finished items, which the backlog flags as it reads.
             self._is_first = False
+            await refresh_backlog(self.node, TimeSlices(self.node, is_background=True))
             is_long |= (
                 len(replica.store.worknodes.packed_matching(is_evictable)) >= TAIL_ENTRIES_MAX
             )

@@ -13,12 +13,11 @@ from mesh.core.effects import Log
 from mesh.core.errors import MeshError
 from mesh.features.files.attach import NewFile, attach_path
 from mesh.features.files.retention import is_present
-from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.storage import attempt_logs
-from mesh.worknode.files import ROLE_LOG, logs_of
+from mesh.worknode.files import ROLE_LOG, file_record, logs_of
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_bytes, id_text
 
@@ -58,9 +57,8 @@ class LogPublisher:
         if is_sweep:
             self._sweep_due_s = trio.current_time() + SWEEP_S
         else:
-            records = (await FileStorage.of(node).index(is_background=True)).records
-            owners = {records[file_id].owner for file_id in changed & records.keys()}
-            among = (changed - records.keys()) | owners | self._running
+            records = {item: file_record(node.replica.store, item) for item in changed}
+            among = {one.owner if one else item for item, one in records.items()} | self._running
         tasks = await trio.to_thread.run_sync(_tasks_with_logs, node.home.path, among)
         self._running = set()
         for task in sorted(tasks):

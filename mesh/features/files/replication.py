@@ -7,7 +7,7 @@ gone, removes surplus copies and deleted and expired files, and verifies old blo
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 import trio
@@ -16,7 +16,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, OP_ADD, Op, SetAdd
 from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import MeshError
+from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.writes import AddToSet, RemoveFromSet
 from mesh.features.files.fetch import ensure_local
 from mesh.features.files.retention import (
@@ -35,11 +35,15 @@ from mesh.replica.rights import would_be_valid
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.placement import copy_delay_s, is_surplus
+from mesh.worknode.file_index import FileIndex
 from mesh.worknode.files import COPIES, FileRecord, file_record
 
 #: How often changed records are looked at, and how often all of them.
 POLL_S: Final = 1.0
 SWEEP_S: Final = 600.0
+#: A sweep reads every item. Beyond this many, the pause grows with them, up to a day, so that
+#: sweeps take about 0.1 % of a core.
+SWEEP_ITEMS: Final = 4_000
 #: The copies on a member that has not been heard for this long are replaced. A guess: longer than
 #: a reboot.
 ABSENT_S: Final = 600.0
@@ -51,7 +55,7 @@ RETRY_S: Final = 5.0
 #: A blob is removed once this process has seen it without a record for this long. So is a partial
 #: download that has not grown.
 ORPHAN_S: Final = DAY_S
-#: Each blob is verified again after this long, and about this much in one sweep.
+#: Each blob is verified again after this long, and about this much per `SWEEP_S`.
 VERIFY_S: Final = 7 * DAY_S
 VERIFY_BYTES_MAX: Final = 256 * 1024 * 1024
 
@@ -79,6 +83,9 @@ class Replicator:
     #: When each blob without a record was first found so.
     _orphaned_s: dict[bytes, float] = field(factory=dict)
     _sweep_due_s: float = 0.0
+    #: The rest of the current sweep, and the index that it reads.
+    _unswept: Iterator[bytes | None] = field(factory=lambda: iter(()))
+    _index: FileIndex | None = None
 
     async def run(self) -> None:
         """
@@ -94,26 +101,35 @@ class Replicator:
         """
         Schedule a copy of, or remove, each attached file whose record has changed.
 
-        Every `SWEEP_S` seconds, and when a peer with copies disappears or returns, all files are
+        In each sweep, and when a peer with copies disappears or returns, all files are
         checked.
         """
         index = await self.storage.index(is_background=True)
+        slices = TimeSlices(self.node, is_background=True)
+        if index is not self._index:
+            self._index, self._sweep_due_s = index, 0.0
         if trio.current_time() >= self._sweep_due_s:
-            self._sweep_due_s = trio.current_time() + SWEEP_S
-            await self._sweep_disk()
-            index.changed.update(record.digest for record in index.records.values())
+            periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)
+            self._sweep_due_s = trio.current_time() + min(periods * SWEEP_S, DAY_S)
+            self._unswept = index.digests()
+            await self._sweep_disk(periods * VERIFY_BYTES_MAX, slices)
         if any(
             self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
         ):
             known, self._reliable = self._reliable, {}
             for key in known:
                 self._counts(key)
-            index.changed.update(record.digest for record in index.records.values())
-        slices = TimeSlices(self.node, is_background=True)
-        while index.changed:
+            self._unswept = index.digests()
+        while index.store is self.node.replica.store:
+            digest = index.changed.pop() if index.changed else next(self._unswept, b"")
+            if digest == b"":
+                return
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
-                await self._reconcile_digest(index.changed.pop())
+                if digest is not None:
+                    await self._reconcile_digest(digest)
+            except DamagedRecord:
+                raise
             except MeshError as error:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
             await slices.next()
@@ -239,12 +255,11 @@ class Replicator:
             return None
         return record
 
-    async def _sweep_disk(self) -> None:
-        """Delete blobs that have long had no file record, and re-hash those due for a check."""
+    async def _sweep_disk(self, budget: int, slices: TimeSlices) -> None:
+        """Delete blobs that have long had no file record, and re-hash about *budget* bytes."""
         storage, now_ms = self.storage, self.node.now().wall_ms
         stored = await storage.scan()
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
-        budget = VERIFY_BYTES_MAX
         for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):
             async with storage.lock:
                 records = (await storage.index()).with_digest(digest)
@@ -254,6 +269,7 @@ class Replicator:
                 budget -= info.size
                 if not await storage.run(storage.blobs.verify, digest):
                     self.node.log(Log("warning", "file.corrupted", (("sha256", digest.hex()),)))
+            await slices.next()
 
     def _is_abandoned(self, digest: bytes) -> bool:
         """Whether the grace period of a blob without a record is over. The first call starts it."""
@@ -281,10 +297,10 @@ async def replicate(node: Node, quota: Callable[[], int | None] = lambda: None) 
 async def sole_copies(node: Node) -> list[FileRecord]:
     """Return the attached files stored here of which no other permanent member has a copy."""
     storage = FileStorage.of(node)
-    return [
-        record
-        for record in (await storage.index()).records.values()
-        if not is_kept_elsewhere(node, record)
-        and is_live(node, record)
-        and storage.blobs.has(record.digest)
-    ]
+    found: list[FileRecord] = []
+    slices = TimeSlices(node)
+    for digest in await storage.scan():
+        records = (await storage.index()).with_digest(digest)
+        found += (one for one in records if not is_kept_elsewhere(node, one) and is_live(node, one))
+        await slices.next()
+    return found

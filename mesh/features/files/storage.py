@@ -15,7 +15,7 @@ from mesh.node.node import Node
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage.blobs import BlobInfo, BlobStore
 from mesh.storage.schema import storage_error
-from mesh.worknode.files import FileIndex
+from mesh.worknode.file_index import FileIndex
 
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
@@ -66,7 +66,7 @@ class FileStorage:
         """
         Return the up-to-date index of attached files.
 
-        The first call reads every unfinished item, yielding to other trio tasks as it goes.
+        The first call reads every item in memory, yielding to other trio tasks as it goes.
         """
         slices = TimeSlices(self.node, is_background)
         while True:

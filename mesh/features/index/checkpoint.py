@@ -18,7 +18,7 @@ from crdt.cells import RegisterCell
 from crdt.codec import decode_trusted, encode_trusted
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state.fold import touched_by
-from mesh.replica.state.snapshot import FOLD_VERSION
+from mesh.replica.state.snapshot import FOLD_VERSION_TASKS_ONLY
 from mesh.worknode.kinds import KIND_PREFIX
 from mesh.worknode.redaction import redactions
 
@@ -103,7 +103,8 @@ def global_digest(replica: Replica) -> bytes:
     downloaded, and the redacted secrets.
     """
     # Until the log is complete, concurrent edits are not merged and approvals are undecided.
-    versions = bytes((FOLD_VERSION, RULES_VERSION, replica.entry_store.is_behind))
+    # The snapshot formats since this one have changed no item, so an upgrade keeps the index.
+    versions = bytes((FOLD_VERSION_TASKS_ONLY, RULES_VERSION, replica.entry_store.is_behind))
     return blake2b(b"".join((versions, *sorted(redactions(replica)))), digest_size=16).digest()
 
 

@@ -29,6 +29,8 @@ FEATURE_BOOTSTRAP: Final = 2
 FEATURE_STATES: Final = 4
 #: Hello feature bit: it can read a snapshot that refers to pages of finished tasks.
 FEATURE_PAGED_STATES: Final = 64
+#: Hello feature bit: it can also read a snapshot whose pages hold files and results.
+FEATURE_EVICTED_FILES: Final = 128
 #: Smaller logs are not transferred; anti-entropy delivers them within two seconds.
 BOOTSTRAP_ENTRIES_MIN: Final = 4_096
 #: At most one entry in this many may be newer than the snapshot. The new member applies these.
@@ -152,8 +154,8 @@ class BootstrapSender:
             is_whole = isinstance(message, BootstrapRequest)
             pieces = self.reader.export_all() if is_whole else self.reader.export_state()
             effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
-            if self.replica.store.pages and not self.peers[link].features & FEATURE_PAGED_STATES:
-                # The new member runs 0.1.0, and gets the log through anti-entropy instead.
+            if self.replica.store.pages and not self.peers[link].features & FEATURE_EVICTED_FILES:
+                # The new member cannot read the snapshot, and gets the log by anti-entropy.
                 self.asked_ms.pop(peer, None)
                 return [*effects, Send(link, self.encode(BootstrapData(b"", done=True)))]
         self.transfers[link] = message, parts_of(pieces)

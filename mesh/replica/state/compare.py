@@ -9,18 +9,16 @@ from typing import Final
 from capability.frontier import row_of
 from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.eviction import links_of
 from mesh.replica.state.paged_index import PageDirectory
-from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.record import (
     Worknode,
     has_correct_flags,
-    has_links,
     is_evictable,
     pack_record,
     unpack_record,
 )
 from mesh.worknode.store import Store
-from mesh.worknode.task import row_of as row_of_task
 
 #: Columns of the entry table, and how to describe a difference in each.
 _COLUMNS: Final = {
@@ -92,15 +90,13 @@ def _state_difference(one: EntryStore, other: EntryStore) -> str:
 
 
 def _has_all_links(store: Store) -> bool:
-    """Return whether the index of finished tasks on disk lists all their dependency links."""
+    """Return whether the index of evicted items lists all their dependencies and file hashes."""
     finished = store.worknodes.finished
     indexed = cache(lambda target, by_field: set(finished.linking_to(target, by_field)))
     return all(
         node in indexed(target, by_field)
         for node in finished
-        if has_links(store.worknodes[node]) and (row := row_of_task(store, node))
-        for by_field, targets in ((DEPENDS_ON, row.needs), (BLOCKS, row.blocks))
-        for target in targets
+        for by_field, target in links_of(store, node)
     )
 
 

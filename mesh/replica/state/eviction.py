@@ -1,7 +1,7 @@
 """
-Preparation of a snapshot: evicts finished tasks from memory, and packs the other changes.
+Preparation of a snapshot: evicts finished tasks, files and results, and packs the other changes.
 
-`mesh.worknode.record.is_finished` decides which tasks are evicted. The work is
+`mesh.worknode.record.is_finished` decides which items are evicted. The work is
 divided into short steps, and the store may change between any two of them.
 """
 
@@ -14,8 +14,10 @@ from capability.ids import WorknodeId
 from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode import finished_tasks
 from mesh.worknode.approval import unmet_gates
+from mesh.worknode.files import file_record
 from mesh.worknode.pages import PAGE_RECORDS
 from mesh.worknode.record import has_links, is_evictable, is_finished
+from mesh.worknode.store import Store
 from mesh.worknode.task import row_of
 
 #: Items that are examined or hashed in one step, at up to 50 µs each.
@@ -58,20 +60,28 @@ def _evict_finished(entry_store: EntryStore) -> Iterator[None]:
 def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
     store, latest_hlc = entry_store.store, 0
     entry_store.hash.update(store, only=candidates)
-    tasks, linked = [], {}
+    items, links = [], []
     for node in candidates:
         record = store.worknodes.get(node)
         # It may have been reopened or evicted since it was selected.
         is_resident = node in entry_store.hash.leaves
         if record and is_resident and record.creates and is_finished(record, store.order):
-            tasks.append(node)
+            items.append(node)
             latest_hlc = max(latest_hlc, record.updated[0])
-            if has_links(record) and (row := row_of(store, node)):
-                linked[node] = row
+            links += [(node, *link) for link in links_of(store, node)]
             if unmet_gates(store, node) is not None:
                 store.maybe_unapproved.add(node)
-    if tasks:
-        store.evict({node: entry_store.hash.remove(node) for node in tasks}, latest_hlc)
-    for node, row in linked.items():
-        store.worknodes.finished.link(node, finished_tasks.DEPENDS_ON, sorted(row.needs))
-        store.worknodes.finished.link(node, finished_tasks.BLOCKS, sorted(row.blocks))
+    if items:
+        store.evict({node: entry_store.hash.remove(node) for node in items}, latest_hlc)
+    for link in links:
+        store.worknodes.finished.link(*link)
+
+
+def links_of(store: Store, node: WorknodeId) -> list[tuple[bytes, bytes]]:
+    """Return each (field, target) by which an item must still be found once it is evicted."""
+    if (file := file_record(store, node)) is not None:
+        return [(finished_tasks.CONTENT, file.digest)]
+    if has_links(store.worknodes[node]) and (row := row_of(store, node)):
+        fields = ((finished_tasks.DEPENDS_ON, row.needs), (finished_tasks.BLOCKS, row.blocks))
+        return [(by_field, target) for by_field, targets in fields for target in sorted(targets)]
+    return []

@@ -17,7 +17,7 @@ from capability.ids import WORKNODE_BYTES, WorknodeId
 from capability.verdict import Verdict
 from crdt.classes import frozen
 from crdt.codec import decode_trusted, decode_unsigned, encode_trusted
-from crdt.errors import CodecError, CrdtError
+from crdt.errors import CrdtError
 from crdt.tree import MovableTree, Move
 from mesh.core.errors import DamagedRecord
 from mesh.core.records import PutSnapshot
@@ -25,12 +25,15 @@ from mesh.replica.state import snapshot_index
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.fold import touched_by
+from mesh.worknode.finished_tasks import upgraded
 from mesh.worknode.origin_index import OriginPage, Run, interned
 from mesh.worknode.pages import Page, split_joined
 from mesh.worknode.store import Store
 
 #: Increment this when the meaning of an operation or the snapshot format changes.
-FOLD_VERSION: Final = 8
+FOLD_VERSION: Final = 9
+#: The format in which only tasks are evicted. It is read, but no longer written.
+FOLD_VERSION_TASKS_ONLY: Final = 8
 #: The format of 0.1.0, which lacks the last part. It is still written if there are no stored pages.
 FOLD_VERSION_UNPAGED: Final = 7
 _DEPTH_MAX: Final = 8
@@ -111,8 +114,11 @@ def read(data: bytes, *, n: int, rules: int, is_unverified: bool) -> tuple[Any, 
         version, labelled, (verdicts, required), *parts = value
         if version == FOLD_VERSION_UNPAGED:
             version, parts = FOLD_VERSION, [*parts, None]
+        elif version == FOLD_VERSION_TASKS_ONLY:
+            checksums, finished, unapproved = parts.pop()
+            version, parts = FOLD_VERSION, [*parts, (checksums, upgraded(finished), unapproved)]
         is_whole = len(parts) == 8 and len(verdicts) == len(required) == n + 1
-    except (CodecError, TypeError, ValueError):
+    except DECODE_ERRORS:
         return None
     if version != FOLD_VERSION or labelled != rules or not is_whole:
         return None

@@ -18,7 +18,7 @@ async def test_new_member_reads_and_reopens_an_evicted_task(
 ):
     monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     if not is_current_version:
-        monkeypatch.setattr(hello, "FEATURES", hello.FEATURES & ~sender.FEATURE_PAGED_STATES)
+        monkeypatch.setattr(hello, "FEATURES", hello.FEATURES & ~sender.FEATURE_EVICTED_FILES)
     async with mesh_of(tmp_path) as members:
         anna = members.anna
         task = await anna.new("old work")

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from capability.ids import TRASH
-from capability.values import TAG_NODE
+from capability.values import TAG_ATTACHMENT, TAG_NODE
 from mesh.core.errors import DamagedRecord, LocalError
 from mesh.core.records import PutSnapshot
 from mesh.core.writes import (
@@ -28,11 +28,14 @@ from mesh.replica.state.load import load_entry_store
 from mesh.replica.state.snapshot import FOLD_VERSION, FOLD_VERSION_UNPAGED
 from mesh.worknode import finished_tasks, origin_index
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.file_index import FileIndex
 from mesh.worknode.names import short_id
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.oracle import state_of
 from tests.mesh.worknode.test_backlog import query_results
+
+DIGESTS = [bytes([n]) * 32 for n in range(3)] + [bytes(31) + b"x"]
 
 
 @pytest.fixture(autouse=True)
@@ -48,10 +51,20 @@ def _small_pages(monkeypatch):
     monkeypatch.setattr(entry_index, "_OPEN_PAGES_MAX", 1)
 
 
-def create(harness, parent=None):
+def create(harness, parent=None, kind="task"):
     key = b"%d" % len(harness.node.replica.store.origins)
-    (task,) = harness.node.write(Create(parent or harness.top, "task", shared_key=key)).created
+    (task,) = harness.node.write(Create(parent or harness.top, kind, shared_key=key)).created
     return task
+
+
+def content(digest):
+    return TAG_ATTACHMENT, digest, 1, "text/plain"
+
+
+def attach(harness, task, digest):
+    file = create(harness, task, "artefact")
+    harness.node.write(SetRegister(file, 0, "content", content(digest)))
+    return file
 
 
 def finish(harness, task):
@@ -79,7 +92,7 @@ def load(harness):
 
 def change_at_random(harness, tasks, random):
     task, other = random.choice(tasks), random.choice(tasks)
-    match random.randrange(12):
+    match random.randrange(16):
         case 0 | 1 | 2:
             tasks.append(create(harness, random.choice([harness.top, harness.top, task])))
         case 3 | 4 | 5 | 6:
@@ -96,6 +109,12 @@ def change_at_random(harness, tasks, random):
             harness.node.write(
                 AddToSet(task, 0, random.choice(["depends_on", "blocks"]), (TAG_NODE, other))
             )
+        case 11 | 12:
+            tasks.append(attach(harness, task, random.choice(DIGESTS)))
+        case 13:
+            harness.node.write(SetRegister(task, 0, "content", content(random.choice(DIGESTS))))
+        case 14:
+            tasks.append(create(harness, task, "result"))
         case _:
             harness.node.write(SetRegister(task, 0, "region", random.choice(["eu", None])))
 
@@ -105,6 +124,7 @@ def test_eviction_between_writes_changes_no_answer(seed):
     random, harness = Random(seed), MemberHarness()
     tasks, most_evicted = [harness.task], 0
     backlog, steps = Backlog(harness.node.replica.store), iter(())
+    files = FileIndex(backlog.store)
     for _ in range(150):
         # The task may already be finished, or the move may form a cycle.
         with suppress(LocalError):
@@ -113,11 +133,14 @@ def test_eviction_between_writes_changes_no_answer(seed):
             steps = prepare_snapshot(harness.node.replica.entry_store)
         if random.random() < 0.3:
             backlog.refresh(random.choice([1, 100]))
+        if random.random() < 0.3:
+            files.refresh(random.choice([1, 100]))
         if random.random() < 0.1:
             save(harness)
         if random.random() < 0.02:
             harness.node.reload()
             backlog, steps = Backlog(harness.node.replica.store), iter(())
+            files = FileIndex(backlog.store)
         most_evicted = max(most_evicted, len(backlog.store.worknodes.finished))
     assert most_evicted > 0
 
@@ -128,6 +151,10 @@ def test_eviction_between_writes_changes_no_answer(seed):
     assert state_of(replica) == state_of(reference.replica)
     assert replica.store.count() == reference.replica.store.count()
     assert query_results(backlog) == query_results(Backlog(reference.replica.store))
+    all_files = FileIndex(reference.replica.store)
+    assert set(files.digests()) - {None} == set(all_files.digests())
+    for digest in DIGESTS:
+        assert files.with_digest(digest) == all_files.with_digest(digest)
     for task in tasks:
         assert short_id(replica, task) == short_id(reference.replica, task)
         assert replica.store.siblings(task) == reference.replica.store.siblings(task)
@@ -163,6 +190,44 @@ def test_snapshot_frees_records_hashes_rows_and_entries():
     assert {backlog.row(task).status for task in tasks} == {"completed"}
 
 
+def test_files_and_results_leave_every_index_in_memory():
+    harness, tasks = with_finished(10)
+    files = [attach(harness, task, bytes([n]) * 32) for n, task in enumerate(tasks)]
+    outputs = {*files, *(create(harness, task, "result") for task in tasks)}
+    store = harness.node.replica.store
+    backlog, index = Backlog(store), FileIndex(store)
+    assert backlog.refresh() and index.refresh()
+    save(harness)
+    assert backlog.refresh() and index.refresh()
+    assert outputs.isdisjoint([*store.worknodes.resident(), *backlog._rows])
+    assert (index._digests, index._by_digest) == ({}, {})
+    harness.node.reload()
+    index = FileIndex(harness.node.replica.store)
+    assert [file.id for file in index.with_digest(bytes([3]) * 32)] == [files[3]]
+    assert not index._digests
+
+
+def test_big_results_get_pages_of_their_own(monkeypatch):
+    monkeypatch.setattr(finished_tasks, "_PAGE_BYTES", 1_000)
+    harness = MemberHarness()
+    results = [create(harness, harness.task, "result") for _ in range(3)]
+    for result in results:
+        harness.node.write(SetRegister(result, 0, "body", "x" * 1_000))
+    save(harness)
+    numbers = map(harness.node.replica.store.worknodes.finished.page_number, results)
+    assert len(set(numbers) - {None}) == 3
+
+
+def test_file_missing_from_a_received_index_is_detected():
+    harness = MemberHarness()
+    attach(harness, harness.task, DIGESTS[0])
+    save(harness)
+    received, correct = load(harness), load(harness)
+    finished = received.store.worknodes.finished
+    finished.restore((*finished.dump()[:-1], ()))
+    assert difference(received, correct) == "the index of finished tasks"
+
+
 def test_dependencies_of_evicted_tasks_are_listed_until_they_are_removed():
     harness, (task, prerequisite, dependant) = with_finished(3)
     harness.node.write(AddToSet(task, 0, "depends_on", (TAG_NODE, prerequisite)))
@@ -176,6 +241,16 @@ def test_dependencies_of_evicted_tasks_are_listed_until_they_are_removed():
     harness.node.write(RemoveFromSet(task, 0, "depends_on", (TAG_NODE, prerequisite)))
     save(harness)
     assert (backlog.needed_by(prerequisite), backlog.needs(dependant)) == ([], {task})
+
+
+def test_links_of_the_previous_snapshot_format_are_converted():
+    harness, (one, other, target) = with_finished(3)
+    save(harness)
+    finished = harness.node.replica.store.worknodes.finished
+    links = (b"d" + target,), (finished._row(one) + finished._row(other),)
+    finished.restore(finished_tasks.upgraded((*finished.dump()[:-1], links)))
+    assert finished.linking_to(target, finished_tasks.DEPENDS_ON) == [one, other]
+    assert finished.linking_to(target, finished_tasks.BLOCKS) == []
 
 
 def test_later_snapshots_do_not_write_finished_tasks_again():

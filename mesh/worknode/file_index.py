@@ -1,0 +1,85 @@
+"""
+The file index: finds file records by the hash of their content.
+
+It holds only the files whose records are in memory. Evicted ones are found through the index of
+evicted records (`mesh.worknode.finished_tasks`), and read from disk.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.worknode.files import FileRecord, file_record
+from mesh.worknode.finished_tasks import CONTENT
+from mesh.worknode.store import Store
+
+
+@define
+class FileIndex:
+    """An incremental index of all attached files. Any read may raise DamagedRecord."""
+
+    store: Store
+    #: Hashes whose records have changed. The reader empties the set.
+    changed: set[bytes] = field(factory=set, repr=False)
+    _digests: dict[WorknodeId, bytes] = field(factory=dict, repr=False)
+    _by_digest: dict[bytes, set[WorknodeId]] = field(factory=dict, repr=False)
+    _stale: set[WorknodeId] = field(init=False, repr=False)
+    _evicted: set[WorknodeId] = field(init=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._stale = self.store.follow()
+        self._evicted = self.store.follow_evictions()
+        self._stale.update(self.store.worknodes.resident())
+
+    def refresh(self, most: int = sys.maxsize) -> bool:
+        """Update the index for up to *most* changed items; return whether none remain."""
+        finished = self.store.worknodes.finished
+        for node in self._evicted:
+            if node in self._digests and node in finished:
+                self._drop(node)
+        self._evicted.clear()
+        for _ in range(min(most, len(self._stale))):
+            node = self._stale.pop()
+            if node in self._digests:
+                self.changed.add(self._drop(node))
+            if (record := file_record(self.store, node)) is not None:
+                self.changed.add(record.digest)
+                if node not in finished:
+                    self._digests[node] = record.digest
+                    self._by_digest.setdefault(record.digest, set()).add(node)
+        if not self._stale:
+            self._stale.clear()  # An emptied set keeps its memory until it is cleared.
+        return not self._stale
+
+    def _drop(self, node: WorknodeId) -> bytes:
+        digest = self._digests.pop(node)
+        self._by_digest[digest].discard(node)
+        if not self._by_digest[digest]:
+            del self._by_digest[digest]
+        return digest
+
+    def with_digest(self, digest: bytes) -> list[FileRecord]:
+        """Return the attached files whose content has this hash, by id."""
+        # A record that has just come back from disk is in neither index until it is read.
+        self.refresh()
+        evicted = self.store.worknodes.finished.linking_to(digest, CONTENT)
+        nodes = sorted({*self._by_digest.get(digest, ()), *evicted})
+        records = (file_record(self.store, node) for node in nodes)
+        return [record for record in records if record is not None and record.digest == digest]
+
+    def digests(self) -> Iterator[bytes | None]:
+        """
+        Yield the hash of every file, the newest first; None for a step that found no file.
+
+        The store may change between two steps. A file that changes meanwhile may be left out, but
+        is then added to `changed`. Cost: O(evicted items), read from disk.
+        """
+        self.refresh()
+        evicted = self.store.worknodes.finished.newest_first()
+        yield from list(self._by_digest)
+        for node in evicted:
+            record = file_record(self.store, node)
+            yield None if record is None else record.digest

@@ -1,0 +1,77 @@
+"""A file whose record has left memory is kept, copied and expired like any other."""
+
+import pytest
+import trio
+
+from mesh.features.files import replication
+from mesh.features.files.replication import Replicator, sole_copies
+from mesh.features.files.storage import FileStorage
+from mesh.replica.state.eviction import prepare_snapshot
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
+from tests.mesh.features.files.test_housekeeping import sweeper
+from tests.mesh.features.files.test_replication import replicating
+from tests.mesh.features.members import mesh_of
+
+pytestmark = pytest.mark.integration
+
+
+async def evict(member, *files):
+    """Evict the records, and forget that they have changed, as a restart does."""
+    await member.node.settled()
+    for _ in prepare_snapshot(member.node.replica.entry_store):
+        pass
+    (await FileStorage.of(member.node).index()).changed.clear()
+    finished = member.node.replica.store.worknodes.finished
+    assert all(id_bytes(file["id"]) in finished for file in files)
+
+
+async def test_an_evicted_file_is_listed_read_pinned_and_expired(tmp_path, monkeypatch):
+    monkeypatch.setattr(replication, "ORPHAN_S", 0)
+    async with mesh_of(tmp_path) as mesh:
+        anna, replicator = mesh.anna, sweeper(mesh.anna, monkeypatch)
+        task = await anna.new("task")
+        kept, other = await attach(anna, task, b"kept"), await attach(anna, task, b"other")
+        await anna.do("done", node=task)
+        await evict(anna, kept, other)
+        for _ in range(3):
+            await replicator.review()
+        assert len(await anna.do("file_list", node=task)) == len(await sole_copies(anna.node)) == 2
+        assert await read(anna, other) == b"other"
+        await anna.do("file_pin", file=kept["sha256"])
+        await evict(anna, kept, other)
+        advance(monkeypatch, anna.node, 31)
+        for _ in range(3):
+            await replicator.review()
+        assert (blob(anna, kept).exists(), blob(anna, other).exists()) == (True, False)
+
+
+async def test_deleting_a_file_keeps_the_content_of_an_evicted_twin(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        old = await attach(anna, await anna.new("old"), b"same")
+        await evict(anna, old)
+        new = await attach(anna, await anna.new("new"), b"same")
+        await anna.do("file_delete", file=new["id"])
+        assert await read(anna, old) == b"same"
+
+
+async def test_an_evicted_file_with_too_few_copies_is_copied(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        file = await attach(anna, await anna.new("task"), b"data")
+        await mesh.agree(anna, ben)
+        await evict(ben, file)
+        async with replicating(ben):
+            assert await wait_for_copies(anna, file, 2) == ["anna", "ben"]
+
+
+async def test_sweeps_get_rarer_as_the_items_grow(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        node = mesh.anna.node
+        monkeypatch.setattr(replication, "SWEEP_ITEMS", 1)
+        for number in range(5):
+            await attach(mesh.anna, "/", b"%d" % number)
+        replicator, began_s = Replicator(node, FileStorage.of(node)), trio.current_time()
+        await replicator.review()
+        assert replicator._sweep_due_s - began_s >= 5 * replication.SWEEP_S
