@@ -24,7 +24,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, Never, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeAlias, TypeVar
 
 from crdt.ancestry import Ancestry
 from crdt.classes import define, field, frozen
@@ -52,12 +52,13 @@ class Move(Generic[Id]):
     meta: bytes
 
 
-_NO_CHILDREN: Final[AbstractSet[Never]] = frozenset()
 _key: Final = attrgetter("key")
 # The undo record of a skipped move. Its key and nodes are meaningless.
 _SKIPPED: Final[Move[Any]] = Move((), b"", b"", b"")
 #: How many parents to walk before using `Ancestry`; the measured break-even point.
 _NEAR: Final = 64
+#: Up to this many children are kept in a tuple. Even an empty set takes 216 bytes.
+_FEW: Final = 8
 
 
 @define(eq=False)
@@ -74,7 +75,7 @@ class MovableTree(Generic[Id]):
     # The effective move of each moved child; the others are under their birth parent.
     _effective: dict[Id, Move[Id]] = field(factory=dict, init=False)
     # Has an entry, possibly empty, for every node that a birth or move ever named as parent.
-    _children: dict[Id, set[Id]] = field(factory=dict, init=False)
+    _children: dict[Id, set[Id] | tuple[Id, ...]] = field(factory=dict, init=False)
     _log: list[Move[Id]] = field(factory=list, init=False)
     # Parallel to _log: the effective move that it replaced, None for the birth edge, or _SKIPPED.
     _replaced: list[Move[Id] | None] = field(factory=list, init=False)
@@ -114,14 +115,14 @@ class MovableTree(Generic[Id]):
             for child, parent in edges:
                 self._add_birth(child, parent, fresh, suspects)
         except BirthConflictError:
-            # Only empty sets of children remain, which behave like missing ones.
+            # Only empty families remain, which behave like missing ones.
             for child in fresh:
                 del self._births[child]
             raise
         changed = {child for child in fresh if child not in self._effective}
         for child, parent in fresh.items():
             if child in changed:
-                self._children[parent].add(child)
+                self._add_children(parent, (child,))
         changed.update(self._redo_moves_of(suspects))
         return tuple(sorted(changed))
 
@@ -129,9 +130,23 @@ class MovableTree(Generic[Id]):
         """Fill an empty tree from (parent, children) pairs without duplicates or cycles."""
         assert not self._births and not self._log, "a tree is restored before anything else"
         for parent, children in families:
-            born = dict.fromkeys(children, parent)
-            self._births.update(born)
-            self._children.setdefault(parent, set()).update(born)
+            self._births.update(dict.fromkeys(children, parent))
+            self._add_children(parent, children)
+
+    def _add_children(self, parent: Id, children: Sequence[Id]) -> None:
+        family = self._children.get(parent, ())
+        if isinstance(family, set):
+            family.update(children)
+        else:
+            family = (*family, *children)
+            self._children[parent] = family if len(family) <= _FEW else set(family)
+
+    def _remove_child(self, parent: Id, child: Id) -> None:
+        family = self._children[parent]
+        if isinstance(family, set):
+            family.discard(child)
+        else:
+            self._children[parent] = tuple(other for other in family if other != child)
 
     def forget(self, children: Iterable[Id]) -> tuple[Id, ...]:
         """
@@ -151,7 +166,7 @@ class MovableTree(Generic[Id]):
             parent = self._births.pop(child)
             self._ancestry.moved(child)
             if child in changed:
-                self._children[parent].discard(child)
+                self._remove_child(parent, child)
         changed.update(self._redo_moves_of(suspects))
         return tuple(sorted(changed))
 
@@ -189,7 +204,7 @@ class MovableTree(Generic[Id]):
             return ()
         fresh = sorted(batch.values(), key=_key)
         for move in fresh:
-            self._children.setdefault(move.parent, set())
+            self._children.setdefault(move.parent, ())
         start = self._index(fresh[0].key)
         before: dict[Id, Move[Id] | None] = {}
         tail = self._undo(start, before)
@@ -239,8 +254,9 @@ class MovableTree(Generic[Id]):
         return tuple(sorted(self._children.get(parent, ())))
 
     def family(self, parent: Id) -> AbstractSet[Id]:
-        """Return a live, unordered view of *parent*'s children. Do not keep or modify it."""
-        return self._children.get(parent, _NO_CHILDREN)
+        """Return an unordered view of *parent*'s children. Do not keep or modify it."""
+        family = self._children.get(parent, ())
+        return family if isinstance(family, set) else frozenset(family)
 
     def is_ancestor(self, ancestor: Id, node: Id) -> bool:
         """Whether *ancestor* is a proper ancestor of *node*. Cost: O(depth)."""
@@ -272,7 +288,7 @@ class MovableTree(Generic[Id]):
                     f"tree node {child.hex()} was created under {known.hex()}, not {parent.hex()}"
                 )
             return
-        self._children.setdefault(parent, set())
+        self._children.setdefault(parent, ())
         # A node that was never named as a parent is on no path from a move's target to the root, so
         # its birth edge affects no move and cannot close a cycle.
         if child in self._children and self._climb(parent, suspects) == child:
@@ -385,9 +401,9 @@ class MovableTree(Generic[Id]):
             new_parent = birth if new is None else new.parent
             if old_parent != new_parent:
                 if old_parent is not None:
-                    self._children[old_parent].discard(child)
+                    self._remove_child(old_parent, child)
                 if new_parent is not None:
-                    self._children[new_parent].add(child)
+                    self._add_children(new_parent, (child,))
             elif (None if old is None else old.meta) == (None if new is None else new.meta):
                 continue
             changed.append(child)

@@ -223,7 +223,7 @@ class Delegation:
         """
         backlog, store = self.backlog, self.backlog.store
         if self._changed is None:
-            self._changed = store.follow()
+            self._changed = store.follow_rarely()
             self._changed.update(store.unfinished())
         backlog.refresh()
         while self._changed:

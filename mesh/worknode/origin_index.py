@@ -6,8 +6,9 @@ Full pages of origins are kept in the page store and read on demand, so a start 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, MutableMapping, Sequence
-from itertools import chain, groupby, islice, repeat, starmap
+from array import array
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping, Sequence
+from itertools import chain, groupby, islice, repeat
 from typing import Any, Final, TypeAlias, TypeVar, overload
 
 from capability.ids import WorknodeId
@@ -38,21 +39,37 @@ class OriginPage:
     """A compressed page with the origins of *nodes*."""
 
     nodes: Sequence[WorknodeId]
-    #: The parents, run-length encoded.
-    parents: Sequence[Run]
+    #: The parents, run-length encoded. Pairs would take six times the memory.
+    parents: Sequence[WorknodeId]
+    counts: Sequence[int]
     #: Their key classes and keys, compressed; or the number of the stored page that holds those.
     data: bytes | int
 
     @classmethod
     def of(cls, nodes: Sequence[WorknodeId], origins: Iterable[Origin]) -> OriginPage:
         parents, classes, keys = zip(*origins, strict=True)
-        runs = ((parent, len(list(run))) for parent, run in groupby(parents))
-        return cls(nodes, interned(runs, {}), compress(encode_trusted((classes, keys))))
+        runs = [(parent, len(list(run))) for parent, run in groupby(parents)]
+        return cls.of_runs(nodes, runs, compress(encode_trusted((classes, keys))), {})
+
+    @classmethod
+    def of_runs(
+        cls,
+        nodes: Sequence[WorknodeId],
+        runs: Sequence[Run],
+        data: bytes | int,
+        shared: Mapping[WorknodeId, WorknodeId],
+    ) -> OriginPage:
+        """Build a page that uses the ids in *shared* instead of equal copies."""
+        parents, counts = zip(*runs, strict=True)
+        return cls(nodes, tuple(map(shared.get, parents, parents)), array("h", counts), data)
+
+    def runs(self) -> tuple[Run, ...]:
+        return tuple(zip(self.parents, self.counts, strict=True))
 
     def families(self) -> Iterator[tuple[WorknodeId, Sequence[WorknodeId]]]:
         """Yield each original parent with its children. Raises ValueError on wrong counts."""
         at = 0
-        for parent, count in self.parents:
+        for parent, count in self.runs():
             if count < 1:
                 raise ValueError(f"a parent item in a snapshot has an invalid child count: {count}")
             yield parent, self.nodes[at : at + count]
@@ -74,7 +91,7 @@ class OriginPage:
                 plain, size_max=len(plain), depth_max=2, length_max=PAGE_ORIGINS + 1
             )
             classes, keys = found
-            parents = [*chain.from_iterable(starmap(repeat, self.parents))]
+            parents = [*chain.from_iterable(map(repeat, self.parents, self.counts))]
             if not len(parents) == len(classes) == len(keys) == len(self.nodes):
                 raise ValueError(  # noqa: TRY301
                     f"a disk page has {len(keys)} creation records for {len(self.nodes)} item ids"
@@ -82,15 +99,6 @@ class OriginPage:
         except (CodecError, TypeError, ValueError) as error:
             raise DamagedRecord.of("the original parents of its items", error) from error
         return parents, classes, keys
-
-
-def interned(runs: Iterable[Run], known: dict[Run, Run]) -> tuple[Run, ...]:
-    """
-    Return *runs*, each (parent, count of consecutive items), with equal ones shared.
-
-    This saves memory, since the same few runs repeat when tasks of several projects alternate.
-    """
-    return tuple(known.setdefault(run, run) for run in runs)
 
 
 class OriginIndex(MutableMapping[WorknodeId, Origin]):

@@ -30,7 +30,7 @@ class OrphanIndex:
     _changed: set[WorknodeId] = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        self._changed = self.store.follow()
+        self._changed = self.store.follow_rarely()
         self._changed.update(self.store.tree.family(TRASH))
 
     def find(self) -> list[WorknodeId]:

@@ -18,7 +18,7 @@ from itertools import repeat
 from typing import Final, Protocol, TypeAlias
 
 from capability.columns import Registers
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_REGISTER
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -109,6 +109,7 @@ class Store:
     forgotten: int = 0
     finder: Finder | None = field(default=None, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
+    _rare_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _eviction_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _parents: dict[WorknodeId, WorknodeId] = field(factory=dict, repr=False, eq=False)
     _keys: dict[CellKey, CellKey] = field(factory=dict, repr=False)
@@ -211,6 +212,15 @@ class Store:
         self._followers.append(set())
         return self._followers[-1]
 
+    def follow_rarely(self) -> set[WorknodeId]:
+        """
+        Like `follow`, for a caller that may not look for a long time.
+
+        The store removes the items that it evicts from the set, unless they are archived.
+        """
+        self._rare_followers.append(self.follow())
+        return self._rare_followers[-1]
+
     def follow_evictions(self) -> set[WorknodeId]:
         """
         Return a set to which the store adds the id of every task it evicts to disk from now on.
@@ -225,6 +235,8 @@ class Store:
         self.worknodes.evict(leaves, latest_hlc)
         for evicted in self._eviction_followers:
             evicted.update(leaves)
+        for changed in self._rare_followers:
+            changed -= {node for node in leaves if not self._tree.is_ancestor(TRASH, node)}
 
     def _stamp(self, node: WorknodeId, hlc: int, at: Dot) -> Worknode:
         record = self.touch(node)

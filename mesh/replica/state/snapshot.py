@@ -9,7 +9,7 @@ not part of it: it refers to their pages, which are written once (`mesh.worknode
 from __future__ import annotations
 
 from collections import deque
-from itertools import starmap
+from itertools import chain, starmap
 from typing import Any, Final
 
 from capability.errors import FormError
@@ -26,7 +26,7 @@ from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.replica.state.fold import touched_by
 from mesh.worknode.finished_tasks import upgraded
-from mesh.worknode.origin_index import OriginPage, Run, interned
+from mesh.worknode.origin_index import OriginPage
 from mesh.worknode.pages import Page, split_joined
 from mesh.worknode.store import Store
 
@@ -60,9 +60,7 @@ def dump(entry_store: EntryStore, *, rules: int) -> PutSnapshot:
     store = entry_store.store
     deque(prepare_snapshot(entry_store), maxlen=0)
     entry_store.hash.update(store)
-    births = tuple(
-        (b"".join(page.nodes), page.parents, page.data) for page in store.origins.pages()
-    )
+    births = tuple((b"".join(page.nodes), page.runs(), page.data) for page in store.origins.pages())
     worknodes = tuple(
         (b"".join(page.nodes), page.leaves, page.marks, page.data)
         for page in store.worknodes.pages(entry_store.hash.leaves)
@@ -179,16 +177,17 @@ def _restore_on_disk(store: Store, checksums: Any, finished: Any, unapproved: An
 
 
 def _restore_origins(store: Store, rows: Any) -> None:
-    known: dict[Run, Run] = {}
+    ids: list[tuple[WorknodeId, ...]] = [split_joined(row[0], WORKNODE_BYTES) for row in rows]
+    # Most tasks are the parent of a log. One copy of each id is enough.
+    shared = {node: node for node in chain((store.root,), *ids)}
     pages = [
-        OriginPage(split_joined(nodes, WORKNODE_BYTES), interned(runs, known), data)
-        for nodes, runs, data in rows
+        OriginPage.of_runs(nodes, runs, data, shared)
+        for nodes, (_, runs, data) in zip(ids, rows, strict=True)
     ]
     store.origins.restore(pages)
-    families = [family for page in pages for family in page.families()]
-    store.tree.restore(families)
+    store.tree.restore(chain.from_iterable(page.families() for page in pages))
     # A snapshot from a peer could contain a cycle of parents.
-    above = {parent: store.parent(parent) for parent, _ in families}
+    above = {parent: store.parent(parent) for page in pages for parent in page.parents}
     MovableTree[WorknodeId]().births(
         (node, parent) for node, parent in above.items() if parent is not None
     )

@@ -207,6 +207,17 @@ def test_files_and_results_leave_every_index_in_memory():
     assert not index._digests
 
 
+def test_a_reader_that_never_looks_keeps_only_archived_items():
+    harness, _ = with_finished(0)
+    changed = harness.node.replica.store.follow_rarely()
+    tasks = [create(harness) for _ in range(5)]
+    for task in tasks:
+        finish(harness, task)
+    harness.node.write(Move(tasks[0], TRASH))
+    save(harness)
+    assert changed & set(tasks) == {tasks[0]}
+
+
 def test_big_results_get_pages_of_their_own(monkeypatch):
     monkeypatch.setattr(finished_tasks, "_PAGE_BYTES", 1_000)
     harness = MemberHarness()
