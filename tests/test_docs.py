@@ -47,6 +47,17 @@ def test_every_relative_link_resolves(page: Path) -> None:
     assert broken == []
 
 
+def test_every_source_file_that_a_page_names_exists() -> None:
+    tests = {path.name for path in (ROOT / "tests").rglob("test_*.py")}
+    source = re.compile(r"`((?:capability|cli|crdt|mesh|simulations|tests|tools)/[\w/]+\.py)`")
+    missing = []
+    for page in PAGES:
+        text = prose(page)
+        missing += [path for path in source.findall(text) if not (ROOT / path).exists()]
+        missing += [name for name in re.findall(r"`(test_\w+\.py)`", text) if name not in tests]
+    assert missing == []
+
+
 def commands(group: click.Group, before: str = "") -> Iterator[str]:
     context = click.Context(group)
     for name in group.list_commands(context):
