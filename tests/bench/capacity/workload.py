@@ -21,6 +21,7 @@ WARM_UP_S: Final = 2.0
 LAG_S_MAX: Final = 1.0
 TITLE_BYTES: Final = 40
 RESULT_BYTES: Final = 200
+LOG_BYTES: Final = 2_000
 
 _random = Random(SEED)
 _WORDS: Final = [

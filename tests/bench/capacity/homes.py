@@ -1,0 +1,119 @@
+"""
+Aged homes: a recording of real `mesh work`, replayed until the home has many finished tasks.
+
+    python -m tests.bench.capacity.homes FOLDER [--mode land] [--tasks 100000] [--version 0.2.0]
+
+The tasks are the work of other members over the last days, so the home has their entries but none
+of their files. Whatever FOLDER already has is reused.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import pickle
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Final
+
+from attrs import frozen
+
+from capability.entry import LANE_DATA
+from mesh.storage import SqliteStore
+from mesh.storage.blobs import BlobStore
+from mesh.transfer.placement import COPIES
+from tests.bench.capacity.nodes import CURRENT, MODES, Node, Project, environment, linked, settle
+from tests.bench.capacity.replay import Recording
+from tests.bench.capacity.workload import AGENTS, TASK_S
+from tests.released.release import COMMITS
+
+RECORDED_TASKS: Final = 48
+#: The limit on the CPU time for writing a home's history.
+BUILD_S_MAX: Final = 1_200.0
+_JOBS: Final = 4
+
+
+@frozen
+class AgedHome:
+    """A stopped node's home, with the grants of the members that have not written yet."""
+
+    path: Path
+    version: str
+    mode: str
+    recording: Recording
+    tasks: int
+    mesh_id: bytes
+    grants: list[bytes]
+
+
+def record(version: str, mode: str, tasks: int = RECORDED_TASKS) -> Recording:
+    """
+    Run `mesh work` at the pace of one machine of the reference load, and return what it wrote.
+
+    The pace matters for whatever a node writes by the clock. The other nodes confirm copies.
+    """
+    pause_s = TASK_S / AGENTS
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder:
+        with linked(Path(folder), COPIES, version) as nodes:
+            origin = nodes[0]
+            project, ends = Project(origin, Path(folder, "project"), mode), []
+            with project.worker(_JOBS):
+                for count in (_JOBS, tasks):
+                    for number in range(count):
+                        project.add(_JOBS * pause_s)
+                        # The first tasks come at once, so that a job never waits for its next.
+                        time.sleep(pause_s if number >= _JOBS else 0)
+                    project.wait_until_done()
+                    ends.append(settle(nodes))
+        with SqliteStore(origin.home / "mesh.db") as store:
+            entries = [stored.entry for stored in store.entries()]
+        blobs = BlobStore.of(origin.home)
+        contents = {digest: blobs.path(digest).read_bytes() for digest in blobs.scan()}
+    parts = (entries[: ends[0]], entries[ends[0] : ends[1]])
+    setup, repeated = ([e for e in part if e.header.lane == LANE_DATA] for part in parts)
+    authors = dict.fromkeys(entry.header.author for entry in (entries[0], *setup, *repeated))
+    encoded = (tuple(entry.encode() for entry in part) for part in (setup, repeated))
+    return Recording(entries[0].id, tuple(authors), *encoded, tasks, contents)
+
+
+def aged_home(
+    folder: Path, version: str, mode: str, tasks: int, recorded: int = RECORDED_TASKS
+) -> AgedHome:
+    """Return a home below *folder* with about *tasks* finished tasks, or what the time allowed."""
+    folder = folder / f"{version}-{mode}"
+    folder.mkdir(parents=True, exist_ok=True)
+    recording, home = folder / "recording.pickle", folder / f"home-{tasks}"
+    if not recording.exists():
+        print(f"{folder.name}: recording {recorded} tasks", file=sys.stderr)
+        recording.write_bytes(pickle.dumps(record(version, mode, recorded)))
+    loaded: Recording = pickle.loads(recording.read_bytes())
+    if not (summary := home.with_suffix(".json")).exists():
+        shutil.rmtree(home, ignore_errors=True)
+        arguments = map(str, (recording, home, tasks, BUILD_S_MAX))
+        command = [sys.executable, "-m", "tests.bench.capacity.history", *arguments]
+        written = subprocess.check_output(command, env=environment(version))
+        print(f"{folder.name}: building the search index", file=sys.stderr)
+        with Node(home, version).running() as node:
+            node.wait_until_idle()
+            # Only valid replayed entries complete a task.
+            completed = node.completed()
+            assert completed == json.loads(written)["rounds"] * loaded.tasks + _JOBS, completed
+        summary.write_text(json.dumps(json.loads(written) | {"tasks": completed}))
+    found = json.loads(summary.read_text())
+    mesh_id, *grants = map(bytes.fromhex, found["ids"])
+    return AgedHome(home, version, mode, loaded, found["tasks"], mesh_id, grants)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser("python -m tests.bench.capacity.homes", description=__doc__)
+    parser.add_argument("folder", type=Path)
+    parser.add_argument("--mode", choices=MODES, default="plain")
+    parser.add_argument("--tasks", type=int, default=100_000)
+    parser.add_argument("--version", choices=(CURRENT, *COMMITS), default=CURRENT)
+    options = parser.parse_args()
+    aged = aged_home(options.folder, options.version, options.mode, options.tasks)
+    print(f"{aged.path}: {aged.tasks:,} tasks of {aged.recording.entries_per_task:.2f} entries")

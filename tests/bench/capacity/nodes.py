@@ -1,0 +1,187 @@
+"""Real nodes and real `mesh work`, of this checkout or of a release, as child processes."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any, Final
+
+from mesh.storage import Home
+from tests.bench.capacity.workload import LOG_BYTES, RESULT_BYTES, TITLE_BYTES, text
+from tests.bench.measure import cpu_s
+from tests.cli.machine import LOOPBACK_ONLY, ROOT
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
+from tests.released.release import release_environment
+
+CURRENT: Final = "current"
+_WAIT_S_MAX: Final = 1_200
+#: A process that uses less of a core than this is idle.
+_IDLE_SHARE: Final = 0.05
+#: Longer than a node without claims gathers logs and confirmations before it writes them.
+_QUIET_S: Final = 7
+#: A task's command. Its title starts with the seconds that it takes, and all output is unique.
+_PLAIN: Final = f"""
+seconds=${{MESH_TASK_TITLE%% *}}; [ "$seconds" = 0 ] || sleep "$seconds"
+echo "$MESH_TASK_ID {text(LOG_BYTES)}" >&2
+echo "$MESH_TASK_ID {text(RESULT_BYTES - 27)}"
+"""
+_EDIT: Final = f'echo "$MESH_TASK_ID {text(1_000)}" > "$MESH_TASK_ID.txt"'
+#: The options of `mesh work` and the command, for each mode.
+MODES: Final = {
+    "plain": ((), _PLAIN),
+    "land": (("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
+}
+
+
+def environment(version: str) -> dict[str, str]:
+    """Return variables under which Python imports *version*, and `tests` from this checkout."""
+    found = {name: value for name, value in os.environ.items() if not name.startswith("MESH_")}
+    release = {} if version == CURRENT else release_environment(version)
+    paths = filter(None, (release.get("PYTHONPATH"), str(ROOT)))
+    return found | ENVIRONMENT | release | {"PYTHONPATH": os.pathsep.join(paths)}
+
+
+def wait_until(condition: Callable[[], object], what: str, pause_s: float = 0.2) -> None:
+    deadline_s = time.monotonic() + _WAIT_S_MAX
+    while not condition():
+        if time.monotonic() > deadline_s:
+            raise TimeoutError(f"waited {_WAIT_S_MAX} s for {what}")
+        time.sleep(pause_s)
+
+
+class Node:
+    """A home, and the node that runs on it inside `running`."""
+
+    pid: int
+
+    def __init__(self, home: Path, version: str = CURRENT) -> None:
+        self.home, self._environment = home, environment(version)
+        self._command = [sys.executable, "-m", "cli", "--home", str(home)]
+
+    def run(self, *words: str) -> Any:
+        """Run a command, and return its JSON data."""
+        command = [*self._command, "--json", *words]
+        return json.loads(subprocess.check_output(command, env=self._environment))["data"]
+
+    @contextmanager
+    def spawn(self, *words: str, cwd: Path | None = None) -> Iterator[subprocess.Popen[bytes]]:
+        """Run a command during the block. Its output goes to a file beside the home."""
+        with self.home.with_suffix(".out").open("ab") as output:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+            command = [*self._command, *words]
+            with subprocess.Popen(command, env=self._environment, cwd=cwd, **streams) as process:
+                try:
+                    yield process
+                finally:
+                    process.terminate()
+
+    def check(self, process: subprocess.Popen[bytes]) -> None:
+        """Raise an error with the output so far if a process of `spawn` has ended."""
+        if process.poll() is not None:
+            raise RuntimeError(self.home.with_suffix(".out").read_text()[-2_000:])
+
+    @contextmanager
+    def running(self, *words: str) -> Iterator[Node]:
+        """Run `mesh up`, or the command *words*, and keep a connection for `ask`."""
+        words = (*(words or ("up",)), "--foreground", *LOOPBACK_ONLY)
+        with self.spawn(*words) as process, socket.socket(socket.AF_UNIX) as connection:
+
+            def is_connected() -> bool:
+                self.check(process)
+                return connection.connect_ex(str(Home(self.home).find_socket())) == 0
+
+            wait_until(is_connected, "the node to start", 0.02)
+            with connection.makefile("rwb") as self._lines:
+                self.pid = process.pid
+                yield self
+
+    def ask(self, operation: str, **arguments: Any) -> Any:
+        """Call an operation, again and again while the node is too busy for it."""
+        self._lines.write(json.dumps({"op": operation, "arguments": arguments}).encode() + b"\n")
+        self._lines.flush()
+        response = json.loads(self._lines.readline())
+        if response.get("error", {}).get("retryable"):
+            time.sleep(1)
+            return self.ask(operation, **arguments)
+        if "error" in response:
+            raise RuntimeError(f"{operation}: {response['error']}")
+        return response["data"]
+
+    def completed(self, **arguments: Any) -> int:
+        """Return the number of completed tasks."""
+        return self.ask("report", **arguments)["by_status"].get("completed", 0)
+
+    def wait_until_idle(self) -> None:
+        """Wait until the search index is up to date, and other background work has ended."""
+        self.ask("search", text="nosuchword")
+
+        def is_idle() -> bool:
+            before_s = cpu_s(self.pid)
+            time.sleep(1.5)
+            return cpu_s(self.pid) - before_s < 1.5 * _IDLE_SHARE
+
+        wait_until(is_idle, "the node to become idle", 0)
+
+
+@contextmanager
+def linked(folder: Path, count: int, version: str = CURRENT) -> Iterator[list[Node]]:
+    """Run a new mesh of *count* nodes."""
+    founder, *others = nodes = [Node(folder / f"node-{n}", version) for n in range(count)]
+    founder.run("init", "--name", "bench")
+    with ExitStack() as stack:
+        stack.enter_context(founder.running())
+        for node in others:
+            stack.enter_context(node.running("join", founder.run("invite")["tickets"][0]))
+        yield nodes
+
+
+def settle(nodes: Sequence[Node]) -> int:
+    """Wait until the nodes have the same entries and have stopped writing. Return the number."""
+    counts: list[set[int]] = []
+
+    def is_settled() -> bool:
+        counts.append({node.ask("status")["entries"] for node in nodes})
+        return len(counts) > _QUIET_S and len(set().union(*counts[-_QUIET_S - 1 :])) == 1
+
+    wait_until(is_settled, "the nodes to settle", 1)
+    return counts[-1].pop()
+
+
+class Project:
+    """A project with its own repository, and the `mesh work` that runs its tasks."""
+
+    def __init__(self, node: Node, folder: Path, mode: str) -> None:
+        folder.mkdir()
+        self._node, self._mode, self._clone = node, mode, clone(make_origin(folder), "clone")
+        self.id = node.ask("create", title=folder.name, kind="project")["id"]
+        self.tasks: list[str] = []
+
+    def add(self, seconds: float) -> None:
+        """Create a task whose command takes this long."""
+        title = f"{seconds:g} {text(TITLE_BYTES)}"[:TITLE_BYTES]
+        self.tasks.append(
+            self._node.ask("create", title=title, under=self.id, answer="short")["id"]
+        )
+
+    @contextmanager
+    def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
+        options, script = MODES[self._mode]
+        words = ("work", "--under", self.id, "--jobs", str(jobs), "--no-keep-awake", *options)
+        with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
+            yield self._worker
+
+    def wait_until_done(self) -> None:
+        """Wait until the worker has completed every task. Cost: one call per task and second."""
+        for task in self.tasks:
+            while (status := self._node.ask("show", node=task)["status"]) != "completed":
+                assert status != "failed", task
+                self._node.check(self._worker)
+                time.sleep(1)
+        self.tasks.clear()
