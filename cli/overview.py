@@ -10,10 +10,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
-from cli.output.budgets import usage_line
-from cli.output.queries import landing_counts
+from cli.output.policy import usage_line
+from cli.output.query import landing_counts
 from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
-from cli.output.waits import cause_lines
+from cli.output.reporting import cause_lines
 from mesh.core.errors import MeshError, NotFound, Unavailable
 
 if TYPE_CHECKING:

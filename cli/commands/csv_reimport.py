@@ -25,7 +25,7 @@ from mesh.features.imports.lists.exported import read_views
 from mesh.features.imports.lists.texts import decoded
 from mesh.node.clock import wall_ms
 from mesh.operations.local_time import LocalZone
-from mesh.operations.specs.worknodes import ENTRIES_MAX
+from mesh.operations.specs.tree import ENTRIES_MAX
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.fuzzy_match import choice_of, priority_of
 from mesh.worknode.kinds import TASK_STATUSES

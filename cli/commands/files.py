@@ -8,7 +8,7 @@ from typing import Any, Final
 from cli.app import App, printable
 from cli.client.invoke import execute
 from cli.output import files as output
-from cli.output import queue
+from cli.output import tasks
 from cli.output.processes import size
 from mesh.operations.spec import Operation
 
@@ -33,7 +33,7 @@ def artifacts(app: App, operation: Operation, args: dict[str, Any]) -> int:
     if "save" not in args:
         return execute(app, operation, args)
     data = _call(app, operation.name, {**args, "save": _absolute(args["save"])})
-    app.done(data, queue.artifacts(data))
+    app.done(data, tasks.artifacts(data))
     if not any(artifact["path"] for artifact in data):
         app.note("no files were saved: none is attached to this task or its dependencies")
     return 0

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cli.client.session import find_session
 from cli.commands.work import connect
-from cli.output.gates import gate_check
+from cli.output.policy import gate_check
 from cli.worker.sandbox_options import SandboxOptions
 from mesh.core.errors import MeshError, Precondition, Unavailable, UsageError
 from mesh.operations.arguments import ITEMS_MAX

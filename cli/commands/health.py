@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from cli.app import App
-from cli.output.health import health as shown
+from cli.output.monitoring import health as shown
 from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App
-from cli.output.queries import sql as render
+from cli.output.query import sql as render
 from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 

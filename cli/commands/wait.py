@@ -8,12 +8,12 @@ from typing import Any, Final
 
 from cli import interrupts
 from cli.app import App
-from cli.output.queue import wait as render
 from cli.output.render import or_dash, short
+from cli.output.tasks import wait as render
 from cli.parsing.from_spec import handwritten
 from mesh.core.errors import Unavailable
 from mesh.operations.spec import Operation
-from mesh.operations.specs.queue import WAIT_S_MAX
+from mesh.operations.specs.tasks import WAIT_S_MAX
 
 _TOLERANCE_S: Final = 0.05
 

@@ -15,7 +15,7 @@ from attrs import define, field
 
 from cli.demo import scripted_agent as agent
 from cli.demo.machines import STEP_TIMEOUT_S, DemoFailed, Machine, heading, wait, wait_until_equal
-from cli.output.breakdowns import subtask_lines
+from cli.output.tasks import subtask_lines
 from mesh.worker.git.process import Git
 
 _CHECK: Final = "./check"

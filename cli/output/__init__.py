@@ -1,5 +1,5 @@
 """
-Text rendering of results: a module for each group of operations, a function for each operation.
+Text rendering of results: a module for each feature, a function for each operation.
 
 For most commands, this is the only hand-written part.
 """
@@ -16,8 +16,8 @@ from mesh.operations.specs import FAMILIES
 
 def renderer_of(operation: Operation) -> Callable[[Any], str]:
     """Return the function that renders the result of *operation*, or each item of its stream."""
-    (group,) = (group.name for group in FAMILIES if operation in group.operations)
-    module = import_module(f"cli.output.{group}")
+    (feature,) = (family.feature for family in FAMILIES if operation in family.operations)
+    module = import_module(f"cli.output.{feature}")
     # A trailing underscore avoids builtins and keywords, as in `list_`.
     found = getattr(module, operation.name, None) or getattr(module, f"{operation.name}_")
     assert callable(found)

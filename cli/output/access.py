@@ -1,4 +1,4 @@
-"""Text output for roles, grants, revocation and audit."""
+"""Text output for roles, grants, revocation, audit and HTTP tokens."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from typing import Any, Final
 
 from cli.output.diagnostics import count
 from cli.output.render import UNKNOWN, fits, one_line, or_dash, peer_name, short, table
-from cli.output.waits import provenance
-from cli.output.worknodes import author
+from cli.output.reporting import provenance
+from cli.output.tree import author
+from mesh.core.sessions import label
 
 #: The width of the audit table's action column.
 _TASKS_MAX: Final = 30
@@ -190,3 +191,20 @@ def _link(link: dict[str, Any]) -> str:
     lines += [f"    {one_line(revocation)}" for revocation in link["revoked"]]
     lines += [] if link["counts"] else [f"    invalid: {link['reason']}"]
     return "\n".join(f"  {line}" for line in lines)
+
+
+def token_create(token: dict[str, Any]) -> str:
+    """Render a new HTTP API token with no other text, so that it can be piped."""
+    return str(token["token"])
+
+
+def token_list(found: list[dict[str, Any]]) -> str:
+    rows = [
+        (item["name"], label(item["session"]), ", ".join(item["may"]), item["expires_at"])
+        for item in found
+    ]
+    return table(rows, ("TOKEN", "SESSION", "ALLOWS", "UNTIL")) or "no tokens"
+
+
+def token_revoke(token: dict[str, Any]) -> str:
+    return f"✓ revoked {one_line(token['name'])}"

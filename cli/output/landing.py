@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.output.render import one_line
-from cli.output.waits import flag_texts
+from cli.output.reporting import flag_texts
 
 
 def diff(data: Mapping[str, Any]) -> str:

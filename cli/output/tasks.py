@@ -1,13 +1,31 @@
-"""Text output for claiming and finishing tasks."""
+"""Text output for claiming, queueing, reviewing and closing tasks, and for goals."""
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, Final
 
+from cli.output import tree
 from cli.output.memory import known_fixes
 from cli.output.render import done as confirmation
-from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table
-from cli.output.worknodes import list_
+from cli.output.render import (
+    elapsed,
+    one_line,
+    or_dash,
+    seconds_since,
+    short,
+    table,
+    truncate,
+)
+from cli.output.reporting import wait_lines
+
+_COMMIT_CHARACTERS: Final = 10
+_OUTCOMES: Final = {
+    "done": ("approved and completed", ""),
+    "review": ("approved", "it still has to pass its automated checks"),
+    "landing": ("approved", "it is waiting to land"),
+    "failed": ("rejected", "it has no retries left; requeue it with `mesh redrive`"),
+}
 
 
 def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
@@ -15,11 +33,11 @@ def ready(data: list[dict[str, Any]] | dict[str, Any] | None) -> str:
     if data is None:
         return "nothing is ready"
     if isinstance(data, dict):
-        return list_(data) if "more" in data else claim(data)
+        return tree.list_(data) if "more" in data else claim(data)
     if data and "why" in data[0]:
         rows = [(short(item), item["title"], item["why"] or "ready") for item in data]
         return table(rows, ("ID", "TITLE", "WHY"))
-    return list_(data) if data else "nothing is ready"
+    return tree.list_(data) if data else "nothing is ready"
 
 
 def steal(data: dict[str, Any] | None) -> str:
@@ -112,3 +130,192 @@ def regions(data: list[dict[str, Any]]) -> str:
         for item in data
     ]
     return table(rows, ("REGION", *(key.upper() for key in keys), "HEARD", "HELPED"))
+
+
+def breakdown_approval(data: dict[str, Any]) -> str:
+    state = "wait for a person's approval" if data["required"] else "start without approval"
+    return f"breakdowns in {one_line(data['title'])} {state}"
+
+
+def breakdown_check(data: list[str]) -> str:
+    return "\n".join(map(one_line, data))
+
+
+def subtask_lines(subtasks: list[dict[str, Any]]) -> Iterator[str]:
+    """Render a breakdown: each subtask with its dependencies, files and acceptance criteria."""
+    numbers = {task["id"]: str(number) for number, task in enumerate(subtasks, 1)}
+    for task in subtasks:
+        yield f"{numbers[task['id']]:>2}. {one_line(task['title'])}  ({short(task)})"
+        details = {
+            "about": task["description"],
+            "after": ", ".join(sorted(numbers.get(other, other[:8]) for other in task["after"])),
+            "files": ", ".join(task["files"]),
+            "done if": task["acceptance_criteria"],
+            "goal": "an agent breaks it down later" if task["breakdown"] else None,
+        }
+        for label, text in details.items():
+            for index, line in enumerate((text or "").splitlines()):
+                yield f"    {'' if index else f'{label}:':<9}{one_line(line)}"
+
+
+def assign(data: dict[str, Any]) -> str:
+    who = ", ".join(map(one_line, data["fields"].get("assignees") or ())) or "nobody"
+    return f"{confirmation('assigned', data)}  to {who}"
+
+
+def handoff(data: dict[str, Any]) -> str:
+    return confirmation("handed over", data)
+
+
+def redrive(data: list[dict[str, Any]]) -> str:
+    return "\n".join(confirmation("requeued", item) for item in data) or "nothing has failed"
+
+
+def wait(data: dict[str, Any]) -> str:
+    return f"{short(data)} is {or_dash(data['status'])}"
+
+
+def dep_add(data: dict[str, Any]) -> str:
+    """Render a task whose dependencies were changed, and what now blocks it, if anything."""
+    return f"{confirmation('changed', data)}  {data['why'] or 'can be started'}"
+
+
+dep_remove = dep_waive = dep_add
+
+
+def dep_tree(data: list[dict[str, Any]]) -> str:
+    """Render a task's dependencies as an indented tree, marking those that are done."""
+    lines = []
+    for item in data:
+        mark = " " if item["is_open"] else "✓"
+        waived = "  (waived)" if item["waived"] else ""
+        title = one_line(item["title"])
+        lines.append(
+            f"{mark} {'  ' * item['depth']}{short(item)}  {title}  "
+            f"[{or_dash(item['status'])}]{waived}"
+        )
+    return "\n".join(lines)
+
+
+def artifacts(data: list[dict[str, Any]]) -> str:
+    """Render the results and files that tasks produced, each below its task's title."""
+    lines = []
+    for item in data:
+        of, branch = item["task"], f", branch {item['branch']}" if item["branch"] else ""
+        lines.append(f"{short(of)} {one_line(of['title'])}: {item['kind']} by {item['by']}{branch}")
+        lines += [f"    {line}" for line in _artifact_text(item).splitlines()]
+    return "\n".join(lines) or "no results or files"
+
+
+def _artifact_text(artifact: dict[str, Any]) -> str:
+    # A node that still runs an earlier version sends neither key.
+    if artifact.get("path"):
+        return f"✓ saved {one_line(artifact['path'])}"
+    if (file := artifact.get("file")) and file["state"] != "available":
+        return f"{one_line(file['name'])} ({file['state']})"
+    return str(artifact["text"] or artifact["title"])
+
+
+def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
+    if isinstance(data, dict) and "breakdown_approved" in data:
+        if data["breakdown_approved"]:
+            return confirmation("approved the breakdown of", data) + "\n  its subtasks can start"
+        return confirmation("rejected the breakdown of", data) + "\n  an agent will propose another"
+    if isinstance(data, dict):
+        action, note = _OUTCOMES.get(data["stage"], ("rejected", "it returns to the queue"))
+        return confirmation(action, data) + (f"\n  {note}" if note else "")
+    rows = [
+        (
+            short(item),
+            " and ".join(item["awaits"]),
+            or_dash(item["by"]),
+            or_dash(item["commit"])[:_COMMIT_CHARACTERS],
+            one_line(item["title"]),
+        )
+        for item in data
+    ]
+    listing = table(rows, ("ID", "AWAITS", "DELIVERED BY", "COMMIT", "TITLE"))
+    if len(data) != 1:
+        return listing or "nothing is in review"
+    [item] = data
+    lines = [listing, ""]
+    lines += [f"result: {one_line(item['result'])}"] if item["result"] else []
+    lines += [f"result: mesh show {item['document'][:12]}"] if item["document"] else []
+    lines += [f"held:   {one_line(item['held'])}"] if item.get("held") else []
+    lines += [f"files:  {one_line(', '.join(item['files']))}"] if item["files"] else []
+    lines += (
+        ["proposed subtasks:", *subtask_lines(item["subtasks"])] if item.get("subtasks") else []
+    )
+    return "\n".join([*lines, f"decide: mesh review {short(item)} --approve, or --reject TEXT"])
+
+
+def pause(data: dict[str, Any]) -> str:
+    running = f"\n  still running: {data['running']}" if data["running"] else ""
+    return confirmation("paused", data) + running
+
+
+def resume(data: dict[str, Any]) -> str:
+    return confirmation("resumed", data)
+
+
+def close(data: dict[str, Any]) -> str:
+    return done(data) if "claim" in data else confirmation("closed", data)
+
+
+def reopen(data: dict[str, Any]) -> str:
+    return confirmation("reopened", data)
+
+
+def cancel(data: dict[str, Any]) -> str:
+    return confirmation("cancelled", data)
+
+
+def defer(data: dict[str, Any]) -> str:
+    until = data["fields"].get("not_before")
+    return (
+        f"{confirmation('deferred', data)}  until {until}"
+        if until
+        else confirmation("undeferred", data)
+    )
+
+
+edit = tree.update
+
+
+def delete(data: dict[str, Any]) -> str:
+    return f"{confirmation('archived', data)}\n  restore it with: mesh unarchive {short(data)}"
+
+
+def unarchive(data: dict[str, Any]) -> str:
+    return f"{confirmation('restored', data)}  to {one_line(data['path'])}"
+
+
+def why(causes: list[dict[str, Any]]) -> str:
+    lines = []
+    for item in causes:
+        indent = "  " * item["depth"]
+        lines.append(
+            f"{indent}{short(item)}  {one_line(item['title'])}: {item['why'] or 'is ready'}"
+        )
+        # Older nodes do not send `wait`.
+        lines += [f"{indent}    {line}" for line in wait_lines(item.get("wait"), item["why"])]
+    return "\n".join(lines)
+
+
+def log(rows: list[dict[str, Any]]) -> str:
+    lines = [
+        (
+            f"{row['at'][:19]}Z",
+            or_dash(row["by"]),
+            truncate(one_line(" ".join([row["action"], ", ".join(row["fields"])]))),
+            short(row),
+            truncate(one_line(row["title"])),
+        )
+        for row in rows
+    ]
+    return table(lines, ("AT", "BY", "ACTION", "ID", "TITLE")) or "no activity"
+
+
+def batch(created: list[dict[str, Any]]) -> str:
+    lines = [f"{'  ' * item['depth']}{short(item)}  {one_line(item['title'])}" for item in created]
+    return "\n".join([f"✓ created {len(created)}", *lines])

@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from cli.output.render import one_line
-from cli.output.waits import wait_lines
+from cli.output.reporting import wait_lines
 from mesh.core.errors import MeshError
 from mesh.worker.connection import Connection
 

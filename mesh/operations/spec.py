@@ -147,12 +147,15 @@ class Operation(NamedTuple):
 
 class Family(NamedTuple):
     """
-    A group of related operations, whose results `cli.output` prints in a module of the same name.
+    A group of related operations.
 
-    `groups` lists the command groups (the first word of two-word commands) with their summaries.
+    Attributes:
+        feature: The name of its modules in `mesh.operations.specs` and `cli.output`.
+        tag: Its OpenAPI tag. Generated clients name their modules after it, so it never changes.
+        groups: The command groups (the first word of two-word commands), with their summaries.
     """
 
-    name: str
-    title: str
+    feature: str
+    tag: str
     operations: tuple[Operation, ...]
     groups: tuple[tuple[str, str], ...] = ()

@@ -18,7 +18,7 @@ from cli.app import App
 from cli.group import COMMANDS, mesh
 from mesh.core import errors
 from mesh.core.errors import MeshError
-from mesh.operations.specs.worknodes import WORKNODES_MAX
+from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.operations.version import VERSION
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 

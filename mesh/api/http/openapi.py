@@ -21,16 +21,6 @@ from mesh.operations.specs import FAMILIES, OPERATIONS
 from mesh.operations.version import JSON_TYPE, OPERATIONS_PATH, SCHEMA_VERSION, VERSION
 
 PATH: Final = "/v1/openapi.json"
-#: Generated clients name their modules after tags, so these keep the titles of version 0.1.0.
-_RELEASED_TAGS: Final = {
-    "access": "Rights",
-    "escalation": "Escalations",
-    "queries": "Questions",
-    "tokens": "Tokens and web UI",
-    "voting": "Voting",
-    "worknodes": "Worknodes",
-}
-_TAGS: Final = {family.name: _RELEASED_TAGS.get(family.name, family.title) for family in FAMILIES}
 _TEXTS: Final = {"type": "array", "items": {"type": "string"}, "maxItems": ITEMS_MAX}
 _TYPES: Final[dict[str, dict[str, Any]]] = {
     "text": {"type": "string"},
@@ -76,7 +66,7 @@ def routes() -> list[Route]:
 def document() -> dict[str, Any]:
     """Build the OpenAPI document."""
     paths = {
-        f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, _TAGS[family.name])}
+        f"{OPERATIONS_PATH}{operation.name}": {"post": _operation(operation, family.tag)}
         for family in FAMILIES
         for operation in family.operations
     }
@@ -90,7 +80,7 @@ def document() -> dict[str, Any]:
         },
         "servers": [{"url": "/"}],
         "security": [{"token": []}],
-        "tags": [{"name": title} for title in dict.fromkeys(_TAGS.values())],
+        "tags": [{"name": tag} for tag in dict.fromkeys(family.tag for family in FAMILIES)],
         "paths": {**paths, "/v1/events": {"get": _EVENTS}, **_FILES},
         "components": {
             "securitySchemes": {

@@ -14,7 +14,7 @@ from mesh.features.automation.expiry import clean_up
 from mesh.node.node import Node
 from mesh.operations.args import TokenCreateArgs, TokenListArgs, TokenRevokeArgs, UiArgs
 from mesh.operations.context import Context
-from mesh.operations.specs.tokens import MAY
+from mesh.operations.specs.access import MAY
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import CODE_PREFIX, PAGE_PREFIX, Token, Tokens, unknown
 from mesh.worknode.resolve import resolve

@@ -20,7 +20,7 @@ from mesh.core.errors import UsageError
 from mesh.features.index.subtrees import descendants
 from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
-from mesh.operations.specs.worknodes import WORKNODES_MAX
+from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json

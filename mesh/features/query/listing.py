@@ -23,7 +23,7 @@ from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.arguments import any_of
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
-from mesh.operations.specs.worknodes import FILTERS, WORKNODES_MAX
+from mesh.operations.specs.tree import FILTERS, WORKNODES_MAX
 from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable

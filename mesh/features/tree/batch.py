@@ -22,7 +22,7 @@ from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.features.voting.voters import exclusive_task_writes, why_exclusive
 from mesh.operations.args import BatchArgs
 from mesh.operations.context import Context
-from mesh.operations.specs.shortcuts import BATCH_MAX
+from mesh.operations.specs.tasks import BATCH_MAX
 from mesh.worknode.compose import create_writes
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, node_value

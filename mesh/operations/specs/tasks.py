@@ -1,12 +1,11 @@
-"""Operation specs for finding, claiming and finishing tasks."""
+"""Operation specs for claiming, queueing, reviewing and closing tasks, and for goals."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
-from mesh.operations.specs.breakdowns import SUBTASKS
-from mesh.operations.specs.worknodes import BRIEF, FILTERS, WORKNODES_MAX
+from mesh.operations.specs.tree import ARCHIVE, BRIEF, FILTERS, UPDATE, WORKNODES_MAX
 
 _MISSING: Final = (3, "no such item")
 _HELD: Final = (4, "another agent has claimed it")
@@ -62,7 +61,7 @@ _REPOSITORY: Final = Argument(
 _RESPECT: Final = Argument(
     "respect_assignees", "flag", default=False, help="Skip tasks that are assigned to others."
 )
-TRUST: Final = Argument(
+_TRUST: Final = Argument(
     "trust",
     "texts",
     default=(),
@@ -98,6 +97,43 @@ _LIMIT: Final = Argument(
     help="The maximum number of results.",
 )
 _CLAIMED: Final = "the item with `claim`, `result` and `alternates`"
+_SUBTASKS: Final = Argument(
+    "subtasks",
+    value="JSON",
+    bytes_max=500_000,
+    help="Propose these subtasks for a goal, instead of completing it.",
+)
+#: The longest that one call waits, in seconds. The command repeats the call as needed.
+WAIT_S_MAX: Final = 20
+
+_TASK: Final = Argument(
+    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+)
+_ON: Final = Argument(
+    "on",
+    required=True,
+    place="ON",
+    help="The dependency: a task that must be done first.",
+    is_multiple=True,
+)
+_WHO: Final = Argument(
+    "who", required=True, place="WHO", help="An agent, a machine or a person.", is_multiple=True
+)
+_ITEM: Final = Argument(
+    "node", required=True, place="ITEM", help="The project, swarm or task; / for everything."
+)
+#: Tasks in one `batch`, so that they fit in one write.
+BATCH_MAX: Final = 100
+ACTIVITY_MAX: Final = 1_000
+_ITEMS: Final = Argument(
+    "node", required=True, place="ITEM", help="The item's id, id prefix or path.", is_multiple=True
+)
+_REASON: Final = Argument(
+    "reason",
+    option="-r/--reason/--comment",
+    value="TEXT",
+    help="The reason, which is stored on the item.",
+)
 
 _READY: Final = Operation(
     "ready",
@@ -122,7 +158,7 @@ _READY: Final = Operation(
         _CHECKS,
         _RESPECT,
         _REPAIRS,
-        TRUST,
+        _TRUST,
         _RUNS_AGENT,
         _STACK,
         _REPOSITORY,
@@ -249,7 +285,7 @@ _DONE: Final = Operation(
                 "under the task."
             ),
         ),
-        SUBTASKS,
+        _SUBTASKS,
         Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
         _UNDER._replace(help="Claim the next task only from this subtree."),
         _SKILLS,
@@ -319,7 +355,7 @@ _AGENTS: Final = Operation(
 _BACKLOG: Final = Operation(
     "backlog",
     "mesh.features.tasks.ready:backlog_counts",
-    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, TRUST, _RUNS_AGENT, _STACK, _REPOSITORY),
+    (_UNDER, _SKILLS, _CHECKS, _RESPECT, _REPAIRS, _TRUST, _RUNS_AGENT, _STACK, _REPOSITORY),
     effect="read",
     help="Count the open tasks by state.",
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "
@@ -374,7 +410,7 @@ _REGIONS: Final = Operation(
     may="read",
 )
 
-FAMILY: Final = Family(
+TASKS: Final = Family(
     "tasks",
     "Work",
     (
@@ -389,5 +425,469 @@ FAMILY: Final = Family(
         _AGENTS,
         _REGIONS,
         _STEAL,
+    ),
+)
+
+BREAKDOWNS: Final = Family(
+    "tasks",
+    "Goals",
+    (
+        Operation(
+            "breakdown_approval",
+            "mesh.features.tasks.breakdown:set_approval",
+            (
+                Argument(
+                    "setting",
+                    place="SETTING",
+                    choices=("on", "off"),
+                    help="Turn the approval on or off. Without it, the setting is shown.",
+                ),
+                Argument(
+                    "on",
+                    option="--on/--under",
+                    value="ITEM",
+                    help="The project or goal. Default: all.",
+                ),
+                Argument("person", "flag", default=False, is_cli_argument=False),
+            ),
+            effect="write",
+            acts=True,
+            help="Show or set whether the breakdown of a goal waits for a person.",
+            text="The nearest setting applies, and the default is `on`. With `off`, the first node "
+            "that has the permission PLAN approves a valid breakdown.",
+            answer="`id, short, title, required`",
+            needs="PLAN and WRITE to set it",
+            errors=(_MISSING, (6, "permission denied")),
+        ),
+        Operation(
+            "breakdown_check",
+            "mesh.features.tasks.breakdown:check",
+            (
+                Argument("node", required=True, place="TASK", help="The goal."),
+                _SUBTASKS._replace(required=True, help="The subtasks to validate."),
+            ),
+            effect="read",
+            is_command=False,
+            help="Validate a breakdown of a goal, without proposing it.",
+            answer="a list of errors",
+            errors=(_MISSING,),
+        ),
+    ),
+    groups=(("breakdown", "Control how goals are broken down into subtasks."),),
+)
+
+_DEP_ADD: Final = Operation(
+    "dep_add",
+    "mesh.features.tasks.dependencies:add",
+    (_TASK, _ON),
+    effect="write",
+    help="Make a task depend on other tasks.",
+    answer="the task with `why` and `waits_for`",
+    needs="WRITE",
+    errors=(_MISSING, (5, "the dependencies would form a cycle"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
+)
+
+_DEP_REMOVE: Final = Operation(
+    "dep_remove",
+    "mesh.features.tasks.dependencies:remove",
+    (_TASK, _ON),
+    effect="write",
+    help="Remove dependencies from a task.",
+    answer="the task with `why` and `waits_for`",
+    needs="WRITE",
+    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
+)
+
+_DEP_WAIVE: Final = Operation(
+    "dep_waive",
+    "mesh.features.tasks.dependencies:waive",
+    (_TASK, _ON),
+    effect="write",
+    help="Let a task start although these dependencies are not done.",
+    text="Use this for a dependency that has failed permanently or will not be done. It stays on "
+    "record, and `mesh dep add` reinstates it.",
+    answer="the task with `why` and `waits_for`",
+    needs="WRITE",
+    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
+    may="work",
+    subtree=("node", "on"),
+)
+
+_DEP_TREE: Final = Operation(
+    "dep_tree",
+    "mesh.features.tasks.dependencies:tree",
+    (_TASK,),
+    effect="read",
+    help="Show a task's direct and indirect dependencies.",
+    answer="a list of items, each with its `depth`, `is_open` and `waived`; the task first",
+    errors=(_MISSING,),
+    may="read",
+)
+
+_ARTIFACTS: Final = Operation(
+    "artifacts",
+    "mesh.features.tasks.dependencies:artifacts",
+    (
+        _TASK,
+        Argument(
+            "save",
+            value="DIR",
+            bytes_max=4_096,
+            help=(
+                "Save the files that are attached to the task and its dependencies into "
+                "this folder."
+            ),
+        ),
+        Argument(
+            "force",
+            "flag",
+            default=False,
+            help="With --save, overwrite files that already exist in the folder.",
+        ),
+    ),
+    effect="read",
+    help="Show the results, documents and files of a task and of its dependencies.",
+    text="Those of the task itself come last. With --save, the files of each dependency go into a "
+    "subfolder named by its id.",
+    answer="a list of `task, title, kind, document, by, at, branch, text, file, path`",
+    errors=(_MISSING, (4, "a different file has that path"), (7, "a file is not reachable")),
+    may="read",
+)
+
+_ASSIGN: Final = Operation(
+    "assign",
+    "mesh.features.tasks.queue:assign",
+    (
+        _TASK,
+        _WHO,
+        Argument("remove", "flag", default=False, help="Remove the assignment instead."),
+    ),
+    effect="write",
+    acts=True,
+    help="Assign a task to an agent, a machine or a person.",
+    text="Assigning does not claim the task: any agent can still claim it first. WHO may be `me`. "
+    "`mesh list --mine` lists your assignments.",
+    answer="the task",
+    needs="WRITE",
+    errors=(_MISSING, _DENIED),
+    may="work",
+    subtree=("node",),
+)
+
+_HANDOFF: Final = Operation(
+    "handoff",
+    "mesh.features.tasks.queue:handoff",
+    (
+        _TASK,
+        Argument(
+            "to", required=True, value="WHO", help="The agent or machine that should take the task."
+        ),
+        Argument("note", value="TEXT", help="A note for the recipient."),
+    ),
+    effect="write",
+    acts=True,
+    help="Hand a task that you have claimed to another agent.",
+    text="The recipient gets a message and has ten minutes to claim the task before it is offered "
+    "to others.",
+    answer="the task",
+    needs="CLAIM",
+    errors=(
+        (3, "no such item or recipient"),
+        (4, "another agent has claimed it"),
+        _DENIED,
+    ),
+    may="work",
+)
+
+_REDRIVE: Final = Operation(
+    "redrive",
+    "mesh.features.tasks.queue:redrive",
+    (
+        Argument(
+            "node",
+            place="ITEM",
+            help=("The task to requeue, or a project whose tasks to requeue. Default: everything."),
+        ),
+    ),
+    effect="write",
+    help="Requeue failed or expired tasks.",
+    answer="a list of the tasks",
+    needs="WRITE",
+    errors=(_MISSING, (5, "the task has neither failed nor expired"), _DENIED),
+    may="work",
+    subtree=("node",),
+)
+
+_WAIT: Final = Operation(
+    "wait",
+    "mesh.features.tasks.queue:wait",
+    (
+        _TASK._replace(place="ITEM", help="The item's id, id prefix or path."),
+        Argument(
+            "for",
+            default="completed",
+            value="STATUS",
+            help="The status to wait for; `ready` means that the task can start.",
+        ),
+        Argument("timeout", value="TIME", help="Give up after this long: 90s, 10m."),
+        Argument(
+            "seconds",
+            "number",
+            default=0.0,
+            least=0,
+            most=WAIT_S_MAX,
+            is_cli_argument=False,
+            help="How long this call waits.",
+        ),
+    ),
+    effect="read",
+    has_custom_command=True,
+    help="Wait until an item reaches a status.",
+    answer="the item, with `reached`",
+    errors=(
+        _MISSING,
+        (5, "it ended with another status, or the node is not running"),
+        (7, "the timeout expired"),
+    ),
+    may="read",
+    subtree=("node",),
+)
+
+QUEUE: Final = Family(
+    "tasks",
+    "Queue",
+    (
+        _ASSIGN,
+        _HANDOFF,
+        _WAIT,
+        _REDRIVE,
+        _ARTIFACTS,
+        _DEP_ADD,
+        _DEP_REMOVE,
+        _DEP_WAIVE,
+        _DEP_TREE,
+    ),
+    groups=(("dep", "Manage dependencies: add, remove, waive, tree."),),
+)
+
+REVIEW: Final = Family(
+    "tasks",
+    "Review and control",
+    (
+        Operation(
+            "review",
+            "mesh.features.tasks.review:review",
+            (
+                Argument(
+                    "node",
+                    place="TASK",
+                    help=(
+                        "The task to approve or reject, or a project whose tasks in review to list."
+                    ),
+                ),
+                Argument(
+                    "approve",
+                    "flag",
+                    default=False,
+                    help="Approve the work that was submitted for the task.",
+                ),
+                Argument(
+                    "reject",
+                    value="TEXT",
+                    bytes_max=16_000,
+                    help="Reject the work; the next attempt receives TEXT as feedback.",
+                ),
+                Argument(
+                    "commit",
+                    value="ID",
+                    bytes_max=64,
+                    help="Fail unless this git commit is the one that was submitted for review.",
+                ),
+                Argument("person", "flag", default=False, is_cli_argument=False),
+            ),
+            effect="write",
+            acts=True,
+            help="List the tasks in review, or approve or reject one.",
+            text=(
+                "An approval applies only to the commit that was submitted. A rejection counts as "
+                "a failed attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`."
+            ),
+            answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
+            "document, subtasks`; with a decision, the task",
+            needs="APPROVE and CLAIM for a decision; PLAN and WRITE for one on a breakdown",
+            errors=(_MISSING, (5, "it is not in review"), _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+        Operation(
+            "pause",
+            "mesh.features.tasks.pause:pause",
+            (_ITEM,),
+            effect="write",
+            help="Stop offering the tasks of a subtree to agents.",
+            text="Running tasks finish. A task can still be claimed by its id.",
+            answer="the item with `running`, the number of its tasks that are still claimed",
+            needs="WRITE",
+            errors=(_MISSING, _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+        Operation(
+            "resume",
+            "mesh.features.tasks.pause:resume",
+            (_ITEM,),
+            effect="write",
+            help="Offer the tasks of a paused subtree to agents again.",
+            answer="the item",
+            needs="WRITE",
+            errors=(_MISSING, _DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+    ),
+)
+
+
+def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Operation:
+    return Operation(
+        name,
+        f"mesh.features.tasks.shortcuts:{name}",
+        (_ITEMS, *arguments),
+        effect="write",
+        acts=True,
+        help=help_,
+        text=text,
+        answer="the item",
+        needs="WRITE",
+        errors=(_MISSING, (5, "its state does not allow it"), _DENIED),
+        may="work",
+        subtree=("node",),
+    )
+
+
+SHORTCUTS: Final = Family(
+    "tasks",
+    "Everyday shortcuts",
+    (
+        _write(
+            "close",
+            "Complete a task, or close any other item.",
+            _REASON,
+            Argument(
+                "duplicate_of",
+                value="TASK",
+                help="Cancel the task as a duplicate of this other task.",
+            ),
+            Argument("person", "flag", default=False, is_cli_argument=False),
+            Argument("process", bytes_max=128, is_cli_argument=False),
+            Argument("folder", bytes_max=4_096, is_cli_argument=False),
+            text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
+            "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
+        )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
+        _write("reopen", "Reopen a finished, failed or cancelled item.", _REASON),
+        _write("cancel", "Cancel a task; an agent that is working on it is told to stop.", _REASON),
+        _write(
+            "defer",
+            "Stop offering a task to agents until a later time.",
+            Argument(
+                "until",
+                required=True,
+                value="WHEN",
+                help="When to offer the task again: monday, in 3 days, or now.",
+            ),
+            text="If you have claimed the task, it is released.",
+        ),
+        UPDATE._replace(
+            name="edit",
+            sent_as="update",
+            help="Change an item's fields, or open its description in an editor.",
+            text="Without options, at a terminal, it opens the description in your editor.",
+        ),
+        ARCHIVE._replace(
+            name="delete",
+            sent_as="archive",
+            help="Archive an item; nothing is erased.",
+            text="`mesh unarchive` restores it.",
+        ),
+        _write("unarchive", "Restore an archived item to where it was."),
+        Operation(
+            "why",
+            "mesh.features.reporting.handlers:why",
+            (
+                Argument(
+                    "node", required=True, place="TASK", help="The task's id, id prefix or path."
+                ),
+                _TRUST,
+            ),
+            effect="read",
+            acts=True,
+            help=("Explain why a task waits, following its blockers to the root cause."),
+            answer="a list of `id, short, title, stage, why, wait, depth`; the first is the task",
+            errors=(_MISSING,),
+            may="read",
+            subtree=("node",),
+        ),
+        Operation(
+            "log",
+            "mesh.features.query.activity:log",
+            (
+                Argument(
+                    "node",
+                    place="ITEM",
+                    help="Show only the activity of this item and its subtree.",
+                ),
+                Argument(
+                    "since",
+                    value="WHEN",
+                    help="Show only activity since this time: 2h, yesterday, monday, 2026-12-01.",
+                ),
+                Argument(
+                    "limit",
+                    "int",
+                    option="-n/--limit",
+                    default=30,
+                    least=1,
+                    most=ACTIVITY_MAX,
+                    help="The maximum number of events. Default: 30.",
+                ),
+            ),
+            effect="read",
+            help="Show recent activity, newest first.",
+            text="`mesh history ITEM` shows every write to one item.",
+            answer="a list of `at, by, action, fields, id, short, title`",
+            errors=(_MISSING,),
+            may="read",
+            subtree=("node",),
+        ),
+        Operation(
+            "batch",
+            "mesh.features.tree.batch:batch",
+            (
+                Argument(
+                    "plan", place="JSON", file="plan", help="The tasks to create, as a JSON array."
+                ),
+                Argument(
+                    "under",
+                    option="--under/--parent",
+                    value="ITEM",
+                    help="The item to create the tasks under.",
+                ),
+            ),
+            effect="write",
+            help="Create several tasks with subtasks and dependencies in one atomic step.",
+            text="The plan is a JSON array, given as the argument or with `--file -`. Each task "
+            "has a `title`, and may have `subtasks`, any fields, a `ref` that names it within the "
+            "plan, and `after`: refs, titles in the plan or existing ids. Example: `mesh batch "
+            '\'[{"title": "Schema"}, {"title": "API", "after": ["Schema"], "priority": 1}]\'`.',
+            answer="a list of `id, short, title, ref, depth`",
+            needs="CREATE",
+            errors=(_MISSING, (5, "the dependencies form a cycle"), _DENIED),
+            may="work",
+            subtree=("under",),
+        ),
     ),
 )

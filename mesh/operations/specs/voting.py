@@ -33,7 +33,7 @@ _LEVELS: Final = "a list of `field, level, under, decided_by, can_decide, as_nam
 
 FAMILY: Final = Family(
     "voting",
-    "Voting and consistency",
+    "Voting",
     (
         Operation(
             "voters_add",

@@ -7,7 +7,7 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 from mesh.operations.specs import tasks
 
-_READY: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "ready")
+_READY: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
 _UNUSED_LIMIT: Final = next(spec for spec in _READY.arguments if spec.name == "limit")._replace(
     help="Ignored: each call claims at most one task."

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cli.group import HANDWRITTEN
-from cli.output import cluster, render, renderer_of, status, worknodes
+from cli.output import cluster, render, renderer_of, status, tree
 from cli.parsing.fast_path import RUNNERS
 from mesh.core.durations import span
 from mesh.operations.specs import OPERATIONS
@@ -31,15 +31,15 @@ def test_empty_peer_list_is_reported() -> None:
 
 def test_list_shows_work_items_and_counts_the_rest() -> None:
     task, agent = ({**WORKNODE, "kind": kind, "title": kind} for kind in ("task", "agent"))
-    shown = worknodes.list_([agent, task, agent])
+    shown = tree.list_([agent, task, agent])
     assert shown.count("agent") == 2 and "2 of kind agent: mesh list --kind agent" in shown
-    assert worknodes.list_([agent, agent]) == worknodes.search([agent, agent])
+    assert tree.list_([agent, agent]) == tree.search([agent, agent])
 
 
 def test_unreplicated_writes_are_reported() -> None:
     created = {"short": "abcd", "title": "x", "existed": False}
-    assert "\n" not in worknodes.create({**created, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
-    assert "mesh doctor" in worknodes.create({**created, "updated": {"at": "2999-01-01T00:00:00Z"}})
+    assert "\n" not in tree.create({**created, "updated": {"at": "2026-01-01T00:00:00.000Z"}})
+    assert "mesh doctor" in tree.create({**created, "updated": {"at": "2999-01-01T00:00:00Z"}})
 
 
 @given(st.integers(0, 10**9))
@@ -49,10 +49,8 @@ def test_duration_is_rendered_in_input_syntax(seconds: int) -> None:
 
 def test_the_estimate_of_a_worknode_has_a_unit() -> None:
     fields = (field for kind in BUILT_IN_KINDS.values() for field in kind.fields)
-    assert {
-        field.name for field in fields if field.value == "duration"
-    } == worknodes.DURATION_FIELDS
-    shown = worknodes.show({**WORKNODE, "fields": {"estimate": 5_400}})
+    assert {field.name for field in fields if field.value == "duration"} == tree.DURATION_FIELDS
+    shown = tree.show({**WORKNODE, "fields": {"estimate": 5_400}})
     assert "estimate  1h 30m" in shown
 
 
@@ -104,11 +102,11 @@ STATUS = {
     ("shown", "found"),
     [
         (cluster.peers, [PEER]),
-        (worknodes.show, WORKNODE),
-        (worknodes.list_, [WORKNODE]),
-        (worknodes.tree, [WORKNODE]),
-        (worknodes.history, [{**WRITE, "counts": True, "reason": FORGED}]),
-        (worknodes.watch, {"at": "now", "type": FORGED, "title": FORGED, "by": FORGED}),
+        (tree.show, WORKNODE),
+        (tree.list_, [WORKNODE]),
+        (tree.tree, [WORKNODE]),
+        (tree.history, [{**WRITE, "counts": True, "reason": FORGED}]),
+        (tree.watch, {"at": "now", "type": FORGED, "title": FORGED, "by": FORGED}),
         (lambda found: render.done("moved", found), WORKNODE),
         (status.status, STATUS),
     ],
@@ -130,7 +128,7 @@ def test_narrow_history_still_shows_written_values(
         {"counts": True, "reason": None, **row, "at": "2026-12-18T17:34:42.509Z"} for row in rows
     ]
     monkeypatch.setenv("COLUMNS", "60")
-    assert worknodes.history(history).splitlines() == [
+    assert tree.history(history).splitlines() == [
         "2026-12-18T17:34:42.509Z  Anna's laptop (12657814)",
         "  set  title  Write the plan",
         "  set  notes  hm",

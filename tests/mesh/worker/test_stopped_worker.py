@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from cli.output import health, queries, shortcuts
+from cli.output import monitoring, query, tasks
 from mesh.core import sessions
 from mesh.features.reporting import paused_workers
 from mesh.observe.process_tree import WORKER_MARKER
@@ -48,13 +48,13 @@ def test_the_cause_is_shown_everywhere_until_a_worker_runs_again(
             return worker.failure
 
         def views(client):
-            return queries.report(client.call("report", {})), health.health(
+            return query.report(client.call("report", {})), monitoring.health(
                 client.call("health", {})
             )
 
         assert work(Report(Outcome.WORKER_FAILED, "refused by the provider", fault=fault))
         assert ben.stage(task) == "ready"
-        for text in (*views(anna), *views(ben), shortcuts.why(ben.call("why", {"node": task}))):
+        for text in (*views(anna), *views(ben), tasks.why(ben.call("why", {"node": task}))):
             assert "on anna has stopped: refused by the provider" in text and remedy in text
         with monkeypatch.context() as later:
             later.setattr(paused_workers, "STOPPED_MS", 0)

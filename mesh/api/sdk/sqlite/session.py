@@ -19,7 +19,7 @@ from mesh.api.sdk.sqlite.views import Transaction, session_label
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
-from mesh.operations.specs.worknodes import FILTERS
+from mesh.operations.specs.tree import FILTERS
 from mesh.worknode.text import iso
 
 if TYPE_CHECKING:

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cli.output import queries, worknodes
+from cli.output import query as queries
+from cli.output import tree
 from mesh.core.errors import Conflict, Unavailable, UsageError
 from mesh.features.query.reports import parse_period_start
 from tests.mesh.features.members import mesh_of
@@ -67,7 +68,7 @@ async def test_show_and_report_give_the_running_time_of_a_reviewed_task(tmp_path
         await mesh.do("review", node=task, approve=True, person=True)
         view, report = await mesh.do("show", node=task), await mesh.do("report")
         assert view["took_s"] == view["usage"]["seconds"] == report["last"][0]["took_s"] == 90
-        text = worknodes.show(view)
+        text = tree.show(view)
         assert view["children"] == 1 and "  children  0" in text, "the result is not a subtask"
         assert "  result    First line … (full text: mesh show " in text
 

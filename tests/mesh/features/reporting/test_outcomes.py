@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from cli import overview
-from cli.output import access, landing, queries, worknodes
+from cli.output import access, landing, query, tree
 from mesh.api.http import rest
 from mesh.core.errors import Conflict, NotFound
 from tests.mesh.features.members import Member, mesh_of
@@ -29,8 +29,8 @@ pytestmark = pytest.mark.integration
 
 async def texts(member: Member, task: str) -> list[str]:
     return [
-        worknodes.show(await member.do("show", node=task)),
-        queries.report(await member.do("report", node=task)),
+        tree.show(await member.do("show", node=task)),
+        query.report(await member.do("report", node=task)),
         landing.diff_summary(await member.do("diff", node=task)),
         access.audit(await member.do("audit", what=merge_of(task)[:8])),
     ]
@@ -68,8 +68,8 @@ async def test_a_task_without_changes_is_not_reported_as_landed(tmp_path: Path) 
         with pytest.raises(NotFound):
             await mesh.anna.do("audit", what=BASE)
     assert (report["last"][0]["landed_on"], report["landings"]) == (None, {"no_changes": 1})
-    assert "(no changes)" in queries.report(report)
-    assert "landed" not in queries.report(report)
+    assert "(no changes)" in query.report(report)
+    assert "landed" not in query.report(report)
 
 
 async def test_an_answer_without_a_verdict_is_flagged(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ async def test_the_report_lists_returns_in_its_period(tmp_path: Path) -> None:
     returned = {task["title"]: (task["returns"], task["reason"]) for task in report["returned"]}
     assert returned == dict.fromkeys(("landed", "waiting"), ({"check": 1}, "the check failed"))
     assert (earlier["returned"], earlier["landings"]) == ([], {})
-    text = queries.report(report)
+    text = query.report(report)
     order = [text.index(part) for part in ("needs a person", "finished: 1", "returned", "usage")]
     assert order == sorted(order)
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cli.output.worknodes import show
+from cli.output.tree import show
 from mesh.core.writes import ClaimTask
 from mesh.node.node import open_node
 from mesh.operations.context import Context

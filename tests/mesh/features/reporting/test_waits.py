@@ -9,7 +9,8 @@ import pytest
 from attrs import evolve
 
 from cli import overview
-from cli.output import health, memory, queries, shortcuts, worknodes
+from cli.output import memory, monitoring, query, tree
+from cli.output import tasks as shortcuts
 from cli.worker.unlanded import _lines
 from mesh.features.monitoring import monitor, shared_channels
 from mesh.features.monitoring.alerts import Alerts
@@ -38,9 +39,9 @@ async def views(member: Member, task: str) -> list[str]:
     front = await member.do("prime"), await member.do("backlog"), await member.do("causes")
     return [
         shortcuts.why(await member.do("why", node=task)),
-        worknodes.show(await member.do("show", node=task)),
-        queries.report(await member.do("report")),
-        health.health(await member.do("health")),
+        tree.show(await member.do("show", node=task)),
+        query.report(await member.do("report")),
+        monitoring.health(await member.do("health")),
         memory.inbox(await member.do("inbox", keep=True)),
         overview.text_of(*front),
     ]
@@ -66,14 +67,14 @@ async def test_a_refusal_is_one_cause_for_all_its_tasks_on_another_machine(tmp_p
         for task in tasks:
             await land(anna, task)
         assert await problems(anna, "landing") == []
-        assert "nothing needs a person" in queries.report(await anna.do("report"))
+        assert "nothing needs a person" in query.report(await anna.do("report"))
 
 
 async def test_an_outage_is_shown_but_raises_no_alert_at_first(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         task = await delivered(mesh.anna, "task")
         await as_lander(mesh.anna, "wait", task, code="offline", message="no route to the server")
-        assert "waiting:\n  no route to the server" in queries.report(await mesh.anna.do("report"))
+        assert "waiting:\n  no route to the server" in query.report(await mesh.anna.do("report"))
         assert (await problems(mesh.anna, "landing"), await mesh.anna.do("inbox")) == ([], [])
 
 
@@ -94,7 +95,7 @@ async def test_a_failing_target_is_one_cause_with_or_without_tasks(tmp_path: Pat
         task = await delivered(anna, "task")
         await as_lander(anna, "wait", task, code="target_failing", message="main fails its check")
         assert [(c["code"], c["count"]) for c in await anna.do("causes")] == [("target_failing", 1)]
-        assert "1 waiting; fails its check" in queries.report(await anna.do("report", queue=True))
+        assert "1 waiting; fails its check" in query.report(await anna.do("report", queue=True))
         await anna.do("landing_target_record", **run, command="make test", passed=True)
         assert await problems(anna, "landing") == []
 
@@ -102,14 +103,14 @@ async def test_a_failing_target_is_one_cause_with_or_without_tasks(tmp_path: Pat
 async def test_the_queue_shows_the_order_and_who_checks(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
-        assert queries.report(await anna.do("report", queue=True)) == "nothing is waiting to land"
+        assert query.report(await anna.do("report", queue=True)) == "nothing is waiting to land"
         paused, _, claimed = [await delivered(anna, title) for title in ("paused", "next", "first")]
         await anna.do("pause", node=paused)
         await as_lander(anna, "claim", claimed)
         report = await anna.do("report", queue=True)
     rows = [(task["title"], task["wait"]["code"]) for task in report["queues"][0]["tasks"]]
     assert rows == [("first", "checking"), ("next", "queued"), ("paused", "suspended")]
-    assert "lander at anna" in queries.report(report)
+    assert "lander at anna" in query.report(report)
 
 
 async def test_a_lander_that_keeps_a_delivery_for_hours_needs_a_person(
@@ -190,7 +191,7 @@ async def test_the_report_leads_with_every_decision_and_its_next_step(tmp_path: 
         "question": False,
         "failed": False,
     }
-    head = queries.report(report).partition("finished")[0]
+    head = query.report(report).partition("finished")[0]
     for words in ("Which port?", "mesh answer", "no libfoo", "mesh redrive", "the Makefile"):
         assert words in head
 
@@ -200,7 +201,7 @@ async def test_the_report_names_a_machine_that_is_down(tmp_path: Path) -> None:
         anna, node = mesh.anna, mesh.anna.node
         down = Problem("ab", "the node ben is down", "check that machine")
         await node.submit(alert_writes(node.replica, down, severity="critical", nonce=bytes(16)))
-        text = queries.report(await anna.do("report"))
+        text = query.report(await anna.do("report"))
         assert "needs a person:\n  the node ben is down" in text
         assert "→ check that machine" in text
         await node.submit(resolve_writes(node.replica, "ab"))

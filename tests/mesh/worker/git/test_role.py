@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cli.output import health, queries
+from cli.output import monitoring, query
 from mesh.worker.git import role
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, sh
@@ -34,7 +34,7 @@ def test_a_conflicting_commit_is_reported_everywhere_while_it_lasts(
 
     def is_said() -> list[bool]:
         nodes.agree()
-        texts = queries.report(ben.call("report", {})), health.health(ben.call("health", {}))
+        texts = query.report(ben.call("report", {})), monitoring.health(ben.call("health", {}))
         return ["main of anna" in text and "git merge mesh/main" in text for text in texts]
 
     do_and_land(lander, "first", "echo task > shared")

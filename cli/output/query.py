@@ -6,10 +6,10 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.output.budgets import usage_line
+from cli.output.policy import usage_line
 from cli.output.render import one_line, or_dash, table, truncate
-from cli.output.waits import cause_lines, flag_texts, queues, task_line
-from cli.output.worknodes import list_
+from cli.output.reporting import cause_lines, flag_texts, queues, task_line
+from cli.output.tree import list_
 from mesh.core.durations import span
 
 #: The length of the longest bar, in characters.

@@ -1,4 +1,4 @@
-"""Operation specs for creating, reading and changing items."""
+"""Operation specs for items, kinds and redaction."""
 
 from __future__ import annotations
 
@@ -84,6 +84,7 @@ BRIEF: Final = Argument(
     default=False,
     help="Show only the main fields of the first 20 results, and count the rest.",
 )
+_ANSWER: Final = "`name, version, help, open, status, fields: [{name, type, value, choices}]`"
 
 _CREATE: Final = Operation(
     "create",
@@ -518,9 +519,9 @@ _WATCH: Final = Operation(
     subtree=("node",),
 )
 
-FAMILY: Final = Family(
-    "worknodes",
-    "Items",
+WORKNODES: Final = Family(
+    "tree",
+    "Worknodes",
     (
         _CREATE,
         _SHOW,
@@ -535,5 +536,86 @@ FAMILY: Final = Family(
         _ORDER,
         _EXPORT,
         _WATCH,
+    ),
+)
+
+KINDS: Final = Family(
+    "tree",
+    "Kinds",
+    (
+        Operation(
+            "kind_list",
+            "mesh.features.tree.kinds:kind_list",
+            effect="read",
+            help="List the kinds of items and their fields.",
+            text="`fields` omits the fields that all kinds share.",
+            answer=f"a list of {_ANSWER}",
+            may="read",
+        ),
+        Operation(
+            "kind_add",
+            "mesh.features.tree.kinds:kind_add",
+            (
+                Argument("name", required=True, place="NAME", help="The name of the kind."),
+                Argument(
+                    "fields",
+                    "texts",
+                    default=(),
+                    option="--field",
+                    value="FIELD",
+                    help=(
+                        "A field and its type: `size:int`, `parts:set:node` (a set of item "
+                        "references), or `taste=sweet,sour` (one of these values). The default "
+                        "type is text. Repeatable."
+                    ),
+                ),
+                Argument(
+                    "status",
+                    value="A,B,…",
+                    help="The allowed statuses; the first is the initial one.",
+                ),
+                Argument(
+                    "rename",
+                    "pairs",
+                    default=(),
+                    value="OLD=NEW",
+                    help="Rename a field and keep its values. Repeatable.",
+                ),
+                Argument("about", value="TEXT", help="A short description."),
+            ),
+            effect="write",
+            help="Define a kind of item, or extend an existing one.",
+            text="Existing definitions are kept. Built-in kinds cannot be changed.",
+            answer=_ANSWER,
+            needs="ADMIN",
+            errors=((4, "a built-in kind has that name"), (6, "permission denied")),
+        ),
+    ),
+    groups=(("kind", "List or add kinds of items."),),
+)
+
+REDACTION: Final = Family(
+    "tree",
+    "Leaked secrets",
+    (
+        Operation(
+            "redact",
+            "mesh.features.tree.redact:redact",
+            (
+                Argument(
+                    "node", required=True, place="ITEM", help="An item that contains the secret."
+                ),
+                Argument("secret", place="SECRET", file="secret", help="The text to hide."),
+                Argument("undo", "flag", default=False, help="Stop hiding the text."),
+            ),
+            effect="write",
+            help="Hide a leaked secret from all views; you must still rotate it.",
+            text="The bytes stay in the log and backups of every member, and nodes of 0.1.0 still "
+            "show them in comments and history. `--file -` keeps the secret out of your shell "
+            "history. Example: `mesh redact 4ozx --file -`.",
+            answer="the item, with `redacted` and the `overwritten` fields",
+            needs="ADMIN",
+            errors=((3, "the text is not in the item's history"), (6, "permission denied")),
+        ),
     ),
 )

@@ -7,7 +7,7 @@ from typing import Final
 from mesh.operations.spec import Argument, Family, Operation
 
 FAMILY: Final = Family(
-    "health",
+    "monitoring",
     "Health",
     (
         Operation(

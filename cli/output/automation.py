@@ -1,10 +1,10 @@
-"""Text output for triggers."""
+"""Text output for triggers, escalations and questions to people."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from cli.output.render import one_line, or_dash, short, table
+from cli.output.render import done, elapsed, one_line, or_dash, seconds_since, short, table
 from mesh.core.durations import span
 
 
@@ -58,3 +58,49 @@ def trigger_test(data: dict[str, Any]) -> str:
         for firing in data["firings"]
     ]
     return "\n".join([head, *(lines or ["  nothing would make it fire now"])])
+
+
+def escalate(data: dict[str, Any]) -> str:
+    return done("escalated", data)
+
+
+def escalation_end(data: dict[str, Any]) -> str:
+    return done("ended", data)
+
+
+def escalation_show(data: dict[str, Any]) -> str:
+    """Render who is alerted, in order, when a task needs help, and then the unresolved alerts."""
+    contacts = [
+        one_line(contact["whom"])
+        + (f" after {span(contact['after_s'])}" if contact["after_s"] else "")
+        for contact in data["path"]
+    ]
+    lines = [" → ".join(contacts) or "no contacts are set: mesh escalation set WHOM… @PERSON"]
+    for alert in data["open"]:
+        notified = ", ".join(map(or_dash, alert["called"])) or "nobody yet"
+        lines.append(
+            f"{short(alert)}  {one_line(alert['title'])}  since {alert['since'][:16]}Z: {notified}"
+        )
+    return "\n".join(lines)
+
+
+escalation_set = escalation_show
+
+
+def ask(data: dict[str, Any]) -> str:
+    return f"{done('asked a question on', data)}\n  answer with: mesh answer {short(data)} TEXT"
+
+
+def answer(data: dict[str, Any]) -> str:
+    return f"{done('answered', data)}  [{one_line(data['status'])}]"
+
+
+def questions(data: list[dict[str, Any]]) -> str:
+    """Render each question that awaits a person's answer in full, below its task's title."""
+    lines = []
+    for question in data:
+        task, age = question["task"], elapsed(seconds_since(question["at"]))
+        asked = f"asked {age} ago by {one_line(question['by'])}"
+        lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
+        lines += [f"    {line}" for line in question["text"].splitlines()]
+    return "\n".join([*lines, "answer with: mesh answer TASK TEXT"]) if data else "no questions"

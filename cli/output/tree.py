@@ -1,4 +1,4 @@
-"""Text output for items: details, listings, history and events."""
+"""Text output for items, kinds and redaction."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections import Counter
 from itertools import groupby
 from typing import Any, Final
 
-from cli.output.budgets import history_lines
+from cli.output.policy import history_lines
 from cli.output.render import done, fits, one_line, or_dash, short, table, truncate
-from cli.output.waits import outcome_lines, wait_lines
+from cli.output.reporting import outcome_lines, wait_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
 
@@ -357,3 +357,27 @@ def order(data: dict[str, Any]) -> str:
     lines = [f"{data['order']}: {meanings[data['order']]}"]
     lines += [f"  {write['at']}  {write['by']}" for write in (data["first"], data["second"])]
     return "\n".join(lines)
+
+
+def kind_list(found: list[dict[str, Any]]) -> str:
+    rows = [
+        (kind["name"], kind["help"], ", ".join(field["name"] for field in kind["fields"]))
+        for kind in found
+    ]
+    return table(rows, ("KIND", "DESCRIPTION", "OWN FIELDS"))
+
+
+def kind_add(kind: dict[str, Any]) -> str:
+    fields = ", ".join(field["name"] for field in kind["fields"]) or "only the common ones"
+    name = one_line(kind["name"])
+    return f"✓ kind {name}, fields: {one_line(fields)}\n  next: mesh create TITLE --kind {name}"
+
+
+def redact(data: dict[str, Any]) -> str:
+    if not data["redacted"]:
+        return done("no longer redacted in", data)
+    return (
+        "Rotate this secret now: its bytes stay in the log and backups of every member.\n"
+        f"{done('redacted in', data)}\n"
+        "  It is hidden in all items. Nodes of 0.1.0 still show it in comments and history."
+    )

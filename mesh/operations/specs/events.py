@@ -20,7 +20,7 @@ _NODE: Final = Argument(
 _SHOWN: Final = "`of, version, pass, where, rename, drop, accept`"
 
 FAMILY: Final = Family(
-    "membranes",
+    "events",
     "Event filters",
     (
         Operation(

@@ -1,4 +1,4 @@
-"""Text output of budgets, usage and attempts."""
+"""Text output for gates, plans and budgets."""
 
 from __future__ import annotations
 
@@ -8,7 +8,84 @@ from typing import Any, Final
 from cli.output.render import done, one_line, short, truncate
 from mesh.core.durations import span
 
+_REQUIREMENTS: Final = {
+    "run": "`{}` succeeds",
+    "coverage": "{} % of the lines are covered",
+    "report": "according to {}",
+    "complexity": "complexity at most {}",
+    "lines": "functions of at most {} lines",
+    "documented": "public functions are documented",
+    "review": "an agent reviews it: {}",
+    "human": "a person approves",
+    "where": "for tasks with {}",
+}
 _REASON_CHARACTERS_MAX: Final = 200
+
+
+def gate_add(data: dict[str, Any]) -> str:
+    """Render the name and requirements of a gate."""
+    requirements = [
+        text.format(one_line(data[key])) for key, text in _REQUIREMENTS.items() if data.get(key)
+    ]
+    return f"{one_line(data['name'])}  of {one_line(data['of'])}: {', '.join(requirements)}"
+
+
+def gate_remove(data: dict[str, Any]) -> str:
+    return f"✓ removed {gate_add(data)}"
+
+
+def gate_list(data: dict[str, Any]) -> str:
+    lines = [gate_add(gate) for gate in data["gates"]] or ["no gates"]
+    lines += [
+        f"completed without passing the gates: {done('', task)[3:]}" for task in data["unattested"]
+    ]
+    return "\n".join(lines)
+
+
+def gate_check(data: dict[str, Any]) -> str:
+    if not data["findings"]:
+        return f"✓ all gates pass  {one_line(data['title'])}"
+    lines = "\n".join(f"- {one_line(finding)}" for finding in data["findings"])
+    return f"{len(data['findings'])} findings  {one_line(data['title'])}\n{lines}"
+
+
+gate_verdict = short
+
+
+def plan_add(data: dict[str, Any]) -> str:
+    """
+    Render a plan.
+
+    It lists the files allowed in each phase, with an arrow at the current one. Then come the files
+    that particular agents may change, and the maximum number of files per task.
+    """
+    lines = [f"{short(data)}  {one_line(data['title'])}  of {one_line(data['of'])}"]
+    if data["phase"] is None:
+        lines[0] += "  (ended)"
+    for phase in data["phases"]:
+        mark = "→" if phase["name"] == data["phase"] else " "
+        lines.append(f"  {mark} {one_line(phase['name'])}: {one_line(', '.join(phase['files']))}")
+    lines += [
+        f"    {one_line(agent['name'])} may change {one_line(', '.join(agent['files']))}"
+        for agent in data["agents"]
+    ]
+    if data["files_max"] is not None:
+        lines.append(f"    a task may change {data['files_max']} files")
+    if keep := data.get("keep"):
+        what = "any file" if "**" in keep else one_line(", ".join(keep))
+        lines.append(f"    a task may not delete or rename {what}")
+    return "\n".join(lines)
+
+
+plan_phase = plan_add
+
+
+def plan_show(data: list[dict[str, Any]]) -> str:
+    return "\n".join(map(plan_add, data)) or "no plan applies: any file may be changed"
+
+
+def plan_check(data: list[dict[str, Any]]) -> str:
+    return "\n".join(f"✓ {one_line(item['path'])} may be changed" for item in data)
 
 
 def budget_set(data: dict[str, Any]) -> str:
