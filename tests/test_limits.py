@@ -4,7 +4,11 @@ import pkgutil
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).parent.parent / "docs/reference/limits.md"
+ROOT = Path(__file__).parent.parent
+PAGE = ROOT / "docs/reference/limits.md"
+SOURCES = [
+    path for name in ("capability", "cli", "crdt", "mesh") for path in (ROOT / name).rglob("*.py")
+]
 ROW = re.compile(r"^\|[^|]+\| ([^|]+) \|[^|]+\| `([a-z_.]+\.[A-Z][A-Z0-9_]+)` \|$", re.MULTILINE)
 
 
@@ -26,10 +30,23 @@ def formatted(name: str, value: float) -> str:
     return f"{value:,}"
 
 
+def value_of(constant: str) -> float:
+    """Return the value of `module.NAME`, where the module's name may lack its first parts."""
+    module, _, name = constant.rpartition(".")
+    found = [
+        ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for path in SOURCES
+        if str(path).endswith(f"/{module.replace('.', '/')}.py")
+        and re.search(rf"^{name}\b", path.read_text(), re.MULTILINE)
+    ]
+    assert len(found) == 1, f"{constant} must name one definition, but is in {found}"
+    return pkgutil.resolve_name(f"{found[0]}:{name}")
+
+
 def test_documented_limits_match_the_source():
     page = PAGE.read_text()
     documented = {name: value for value, name in ROW.findall(page)}
     constants = re.findall(r"`([a-z_.]+\.[A-Z][A-Z0-9_]+)`", page)
     assert constants
     assert sorted(documented) == sorted(constants), "a row is: limit, value, effect, constant"
-    assert documented == {name: formatted(name, pkgutil.resolve_name(name)) for name in documented}
+    assert documented == {name: formatted(name, value_of(name)) for name in documented}
