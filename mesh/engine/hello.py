@@ -57,6 +57,7 @@ from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
+from mesh.transfer.packs import FEATURE_PACKS
 
 PROTO_MIN: Final = 1
 PROTO_MAX: Final = 1
@@ -67,6 +68,7 @@ FEATURES: Final = (
     | FEATURE_PAGED_STATES
     | FEATURE_EVICTED_FILES
     | FEATURE_FILES
+    | FEATURE_PACKS
     | FEATURE_CONFIRM
     | FEATURE_PROGRESS
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from pathlib import Path
 
 import trio
@@ -12,9 +13,10 @@ import trio
 from mesh.core.effects import FileJob, ReadRange, StoreRange
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Input, RangeRead, RangeStored
-from mesh.node.file_subjects import content_of
+from mesh.node.file_subjects import Content, content_of
 from mesh.replica.replica import Replica
 from mesh.storage.blobs import BlobStore
+from mesh.transfer.packs import CONTENT_BYTES_MAX, encode_pack
 
 
 class FileJobs:
@@ -56,7 +58,9 @@ class FileJobs:
             await self._put(await trio.to_thread.run_sync(_store, BlobStore.of(self._home), job))
 
 
-def _read(content: Path | bytes | None, job: ReadRange) -> RangeRead:
+def _read(content: Content, job: ReadRange) -> RangeRead:
+    if isinstance(content, list):
+        content = _pack(content)
     if content is None:
         return RangeRead(job.job, None, b"")
     if isinstance(content, bytes):
@@ -69,6 +73,19 @@ def _read(content: Path | bytes | None, job: ReadRange) -> RangeRead:
     except OSError:
         return RangeRead(job.job, None, b"")
     return RangeRead(job.job, size, data)
+
+
+def _pack(paths: list[Path | None]) -> bytes | None:
+    """Return the pack of those files that can be read and fit; None if there is none."""
+    files: list[bytes | None] = []
+    room = CONTENT_BYTES_MAX
+    for path in paths:
+        files.append(None)
+        if path is not None:
+            with suppress(OSError), path.open("rb", buffering=0) as file:
+                if (size := os.fstat(file.fileno()).st_size) <= room:
+                    files[-1], room = file.read(size), room - size
+    return encode_pack(files) if any(file is not None for file in files) else None
 
 
 def _store(blobs: BlobStore, job: StoreRange) -> RangeStored:

@@ -8,24 +8,31 @@ answered like a missing file.
 from __future__ import annotations
 
 import struct
+from collections.abc import Iterable
 from enum import IntEnum
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeAlias
 
-from capability.ids import NodeKey, WorknodeId
+from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
 from mesh.replica.replica import Replica
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
+from mesh.transfer.packs import PREFIX_BYTES
 from mesh.worknode.files import file_record
+from mesh.worknode.names import index_of
 from mesh.worknode.text import id_text
 
 _FILE: Final = b"\x00"
 _LOG: Final = b"\x01"
 _LOG_STATE: Final = b"\x02"
+_PACK: Final = b"\x03"
 #: The key of an attempt's output log: the task, the node that ran it, and the attempt number.
 _RUN: Final = struct.Struct(">16s32sQ")
 #: The content of a log's state: a `LogState`, and the log's size.
 _STATE: Final = struct.Struct(">BQ")
+
+#: A file, the bytes of an answer, the files of a pack, or nothing.
+Content: TypeAlias = Path | bytes | list[Path | None] | None
 
 
 class LogState(IntEnum):
@@ -44,6 +51,11 @@ def file_subject(file_id: WorknodeId) -> bytes:
     that were validly attached.
     """
     return _FILE + file_id
+
+
+def pack_subject(file_ids: Iterable[WorknodeId]) -> bytes:
+    """Return the identifier with which to request the pack of these attached files."""
+    return _PACK + b"".join(file_id[:PREFIX_BYTES] for file_id in file_ids)
 
 
 def log_subject(task: WorknodeId, node: NodeKey, attempt: int) -> bytes:
@@ -73,24 +85,32 @@ def parse_log_state(data: bytes) -> tuple[LogState, int]:
         return LogState.MISSING, 0
 
 
-def content_of(home: Path, replica: Replica, subject: bytes) -> Path | bytes | None:
+def content_of(home: Path, replica: Replica, subject: bytes) -> Content:
     """
     Resolve the identifier (*subject*) in a peer's file transfer request to the data to send.
 
     Return the path of an attached file or of a task run's output, the encoded state of such an
-    output, or None if this node does not serve it.
+    output, the paths of a pack's files, or None if this node does not serve it.
     """
     kind, key = subject[:1], subject[1:]
     if kind == _FILE:
-        record = file_record(replica.store, WorknodeId(key))
-        if record is not None and not record.is_deleted:
-            return BlobStore.of(home).path(record.digest)
-    elif kind in {_LOG, _LOG_STATE} and len(key) == _RUN.size:
+        return _blob_of(home, replica, WorknodeId(key))
+    if kind == _PACK and len(key) % PREFIX_BYTES == 0:
+        index, rest = index_of(replica.store), b"\xff" * (WORKNODE_BYTES - PREFIX_BYTES)
+        prefixes = (key[at : at + PREFIX_BYTES] for at in range(0, len(key), PREFIX_BYTES))
+        matches = (index.between(prefix, prefix + rest) for prefix in prefixes)
+        return [_blob_of(home, replica, ids[0]) if ids else None for ids in matches]
+    if kind in {_LOG, _LOG_STATE} and len(key) == _RUN.size:
         task, node, attempt = _RUN.unpack(key)
         if node == replica.author:
             path = attempt_logs.log_path(home, id_text(task), attempt)
             return path if kind == _LOG else _state_of(path)
     return None
+
+
+def _blob_of(home: Path, replica: Replica, file_id: WorknodeId) -> Path | None:
+    record = file_record(replica.store, file_id)
+    return None if record is None or record.is_deleted else BlobStore.of(home).path(record.digest)
 
 
 def _state_of(path: Path) -> bytes:

@@ -2,7 +2,8 @@
 Attempt logs: the masked output of each run, in `HOME/attempts/TASK/ATTEMPT.log`.
 
 A log only grows, so a reader can resume at a byte offset. The writer holds a lock on the file, by
-which readers know whether more may follow, even after a crash.
+which readers know whether more may follow, even after a crash. A log that has been attached is also
+a blob, by a hard link.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import fcntl
 import os
 import re
+import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -33,7 +35,12 @@ def log_path(home: Path, task: str, attempt: int) -> Path:
 
 def attempts_of(home: Path, task: str) -> list[int]:
     """Return the numbers of a task's runs (attempts) whose output this node has, ascending."""
-    stems = (path.stem for path in (home / FOLDER / task).glob("*.log"))
+    try:
+        # This runs for each changed item, and a glob takes ten times as long.
+        names = [entry.name for entry in os.scandir(f"{home}/{FOLDER}/{task}")]
+    except OSError:
+        return []
+    stems = (name.removesuffix(".log") for name in names if name.endswith(".log"))
     return sorted(int(stem) for stem in stems if stem.isdecimal())
 
 
@@ -67,8 +74,7 @@ class LogWriter:
         with suppress(OSError):
             path.parent.parent.mkdir(mode=0o700, exist_ok=True)
             path.parent.mkdir(mode=0o700, exist_ok=True)
-            self._descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-            fcntl.flock(self._descriptor, fcntl.LOCK_EX)
+            self._descriptor = _open_locked(path)
 
     def write(self, text: str) -> None:
         data = text.encode(errors="replace")
@@ -95,6 +101,23 @@ class LogWriter:
                 written = os.write(self._descriptor, data)
         self._size += written
         return written
+
+
+def _open_locked(path: Path) -> int:
+    """Open a log for appending. One that is also a blob is first replaced by a copy."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
+    with suppress(OSError):
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+    if os.fstat(descriptor).st_nlink <= 1:
+        return descriptor
+    copy = path.with_suffix(".new")
+    try:
+        shutil.copy(path, copy)
+        copy.replace(path)
+    finally:
+        os.close(descriptor)
+        copy.unlink(missing_ok=True)
+    return _open_locked(path)
 
 
 def prune(home: Path, now_s: float) -> None:

@@ -15,7 +15,8 @@ import os
 import re
 import shutil
 import tempfile
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -139,6 +140,58 @@ class BlobStore:
         source.replace(self.path(digest))
         sync_folder(self.folder)
 
+    # -- packs ----------------------------------------------------------------------------------
+
+    def add_all(self, contents: Mapping[bytes, bytes]) -> None:
+        """Store verified *contents* durably under their hashes."""
+        for digest, content in contents.items():
+            with self._temporary() as temporary:
+                with open(temporary, "xb", opener=_open_private) as file:
+                    file.write(content)
+                    file.flush()
+                    os.fsync(file.fileno())
+                temporary.replace(self.path(digest))
+        self.sync()
+
+    def adopt(self, source: Path, is_growing: Callable[[Path], bool]) -> tuple[bytes, int] | None:
+        """
+        Store a file of the home as a hard link, so that it takes no more space. Call `sync` next.
+
+        Its writer must not change a file that has a second link.
+
+        Returns:
+            Its hash and size; None if it is missing or *is_growing*.
+        """
+        with self._temporary() as temporary:
+            try:
+                os.link(source, temporary)
+            except FileNotFoundError:
+                return None
+            except OSError:
+                # Another file system, or one without hard links.
+                shutil.copy(source, temporary)
+            # Only now, since a writer that starts later sees the link.
+            if is_growing(source):
+                return None
+            with temporary.open("rb") as file:
+                digest, size = hashlib.file_digest(file, "sha256").digest(), file.tell()
+                os.fsync(file.fileno())
+            temporary.replace(self.path(digest))
+        return digest, size
+
+    def sync(self) -> None:
+        """Make the adopted blobs durable. On macOS, this flushes the drive's cache once for all."""
+        with suppress(FileNotFoundError):
+            sync_folder(self.folder)
+
+    @contextmanager
+    def _temporary(self) -> Iterator[Path]:
+        path = self.partial_folder() / f"{os.urandom(8).hex()}.new"
+        try:
+            yield path
+        finally:
+            path.unlink(missing_ok=True)
+
     # -- downloads ------------------------------------------------------------------------------
 
     def partial_folder(self) -> Path:
@@ -190,6 +243,10 @@ class BlobStore:
 def has_content(path: Path, digest: bytes) -> bool:
     """Whether *path* is a regular file whose SHA-256 hash is *digest*."""
     return path.is_file() and _hash_of(path) == digest
+
+
+def _open_private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
 
 
 def _hash_of(path: Path) -> bytes:

@@ -100,6 +100,9 @@ class Client:
         if isinstance(spec, FetchFile):
             return self._store(transfer, spec, b"", now)
         transfer.offset, transfer.route = spec.offset, self.routes.pop(spec.subject, ())
+        if not transfer.route and len(spec.holders) == 1:
+            # No search is needed if it is a neighbour.
+            transfer.route = (self.neighbours.own, *spec.holders)
         return self._read(transfer, now)
 
     def linked(self, peer: NodeKey) -> list[Effect]:

@@ -16,6 +16,7 @@ from mesh.features.access.references import MemberRef
 from mesh.features.agents.principals import nodes_of
 from mesh.features.agents.registry import agent_of, agent_writes, session_name
 from mesh.features.cluster.handlers import status_of, unsent
+from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
 from mesh.operations.args import LeaveArgs, RenameArgs
@@ -108,6 +109,7 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
         # A node that may no longer write cannot announce its departure, but still leaves.
         with suppress(Denied, Precondition):
             await _release_claims(node)
+            await LogPublisher.of(node).step(may_wait=False)
             await _set_profile_field(node, LEFT, instant_value(node.now().wall_ms))
         if not args["force"]:
             deadline_s = trio.current_time() + args["timeout"]

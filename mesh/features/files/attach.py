@@ -25,6 +25,7 @@ from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage, format_size
 from mesh.features.files.views import FileView, file_view
+from mesh.node.node import Node
 from mesh.operations.args import AttachArgs, FileUploadArgs
 from mesh.operations.context import Context
 from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
@@ -172,19 +173,14 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
         existing = _find_same(context, new, writer.digest)
         was_stored = storage.blobs.has(writer.digest)
         await storage.run(writer.commit)
-        nonce = os.urandom(NONCE_BYTES)
-        file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
-        writes: list[Write] = []
         if existing is None:
-            writes.append(Create(new.owner, files.KIND, nonce=nonce))
-            fields = _fields(new, writer).items()
-            writes += [SetRegister(file_id, NS_PLAIN, name, value) for name, value in fields]
+            file_id, writes = record_writes(node, new, writer.digest, writer.size)
         else:
-            file_id = existing.id
-        if new.is_pinned and not (existing and existing.is_pinned):
-            writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
-        if existing is None or node.node_key not in existing.holders:
-            writes.append(AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key))
+            file_id, writes = existing.id, []
+            if new.is_pinned and not existing.is_pinned:
+                writes.append(SetRegister(file_id, NS_PLAIN, files.PINNED, True))
+            if node.node_key not in existing.holders:
+                writes.append(AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key))
         try:
             if writes:
                 await context.submit(writes)
@@ -206,15 +202,31 @@ def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | No
     return None
 
 
-def _fields(new: NewFile, writer: BlobWriter) -> dict[str, Value]:
+def record_writes(
+    node: Node, new: NewFile, digest: bytes, size: int
+) -> tuple[WorknodeId, list[Write]]:
+    """Return the id and the writes of a new record of a blob that this node stores."""
+    nonce = os.urandom(NONCE_BYTES)
+    file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
+    return file_id, [
+        Create(new.owner, files.KIND, nonce=nonce),
+        *(SetRegister(file_id, NS_PLAIN, *item) for item in _fields(new, digest, size).items()),
+        AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key),
+    ]
+
+
+def _fields(new: NewFile, digest: bytes, size: int) -> dict[str, Value]:
     media_type = new.media_type or _guess_media_type(new.name)
-    command = f"mesh artifacts {id_text(new.owner)} --save DIR"
     fields: dict[str, Value] = {
         "title": new.name,
-        files.CONTENT: (TAG_ATTACHMENT, writer.digest, writer.size, media_type),
-        # Agents read this in `mesh artifacts`, also on nodes without file support.
-        "body": f"{new.name} ({format_size(writer.size)}); save it with: {command}",
+        files.CONTENT: (TAG_ATTACHMENT, digest, size, media_type),
     }
+    if new.role not in files.INTERNAL_ROLES:
+        # Agents read this in `mesh artifacts`, also on nodes without file support.
+        command = f"mesh artifacts {id_text(new.owner)} --save DIR"
+        fields["body"] = f"{new.name} ({format_size(size)}); save it with: {command}"
+    if new.is_pinned:
+        fields[files.PINNED] = True
     if new.role != ROLE_DEFAULT:
         fields[files.ROLE] = new.role
     if new.is_executable:

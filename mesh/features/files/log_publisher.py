@@ -2,107 +2,190 @@
 
 from __future__ import annotations
 
+import math
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final
 
 import trio
 
 from capability.ids import WorknodeId
-from crdt.classes import define, field
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER
+from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError
-from mesh.features.files.attach import NewFile, attach_path
+from mesh.core.writes import Write
+from mesh.features.files.attach import NewFile, record_writes
+from mesh.features.files.packs import ENTRY_FILES_MAX, in_packs
 from mesh.features.files.retention import is_present
+from mesh.features.files.storage import FileStorage
 from mesh.node.node import Node
 from mesh.node.polling import poll
-from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
 from mesh.storage import attempt_logs
-from mesh.worknode.files import ROLE_LOG, file_record, logs_of
+from mesh.storage.blobs import BlobStore
+from mesh.worknode.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_bytes, id_text
 
-#: How often the tasks that have changed are looked at, and how often all that have logs here.
+#: How often the tasks that have changed are looked at.
 POLL_S: Final = 1.0
-SWEEP_S: Final = 600.0
+#: How long a log waits for others to share its entry, while this node works on tasks.
+PACK_S: Final = 10.0
+#: The pause before a log that could not be attached is tried again.
+RETRY_S: Final = 600.0
+
+
+@frozen
+class _LocalLog:
+    """An attempt log in this node's home, as it was when its folder was listed."""
+
+    task: WorknodeId
+    attempt: int
+    path: Path
+    size: int
+    is_open: bool
 
 
 @define(eq=False)
 class LogPublisher:
-    """A background service that attaches the output logs of finished task runs to their tasks."""
+    """Attaches the logs of finished attempts to their tasks, a pack at a time."""
 
     node: Node
+    _lock: trio.Lock = field(factory=trio.Lock)
     _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
+    #: Whether all logs were listed, after which only those of changed tasks need to be.
+    _has_listed: bool = False
     #: Tasks with a log that is still being written. Closing it changes no item.
     _running: set[WorknodeId] = field(factory=set)
-    _sweep_due_s: float = 0.0
+    _waiting: dict[Path, _LocalLog] = field(factory=dict)
+    _pack_due_s: float = math.inf
+    _failed: set[WorknodeId] = field(factory=set)
+    _retry_due_s: float = math.inf
 
-    async def step(self) -> None:
-        """Attach to its task each local output log that was finished since the last call."""
+    @classmethod
+    def of(cls, node: Node) -> LogPublisher:
+        return node.services.get(cls, lambda: cls(node))
+
+    async def step(self, *, may_wait: bool = True) -> None:
+        """Collect the logs that were finished since the last call, and attach them when due."""
+        async with self._lock:
+            await self._collect()
+            if self._waiting and not (may_wait and self._expects_more()):
+                await in_packs(list(self._waiting.values()), self._attach, self._retry_later)
+                self._waiting, self._pack_due_s = {}, math.inf
+
+    def _expects_more(self) -> bool:
+        return (
+            len(self._waiting) < ENTRY_FILES_MAX
+            and trio.current_time() < self._pack_due_s
+            and bool(self.node.tasks.claimed([self.node.node_key]))
+        )
+
+    async def _collect(self) -> None:
         node = self.node
         if self._store is not node.replica.store:
             self._store = node.replica.store
-            self._changed, self._sweep_due_s = self._store.follow(), 0.0
-        changed = set(self._changed)
+            self._changed, self._has_listed = self._store.follow(), False
+        changed = self._changed | self._running
         self._changed.clear()
-        is_sweep = trio.current_time() >= self._sweep_due_s
-        if not (changed or self._running or is_sweep):
+        if trio.current_time() >= self._retry_due_s:
+            changed, self._failed, self._retry_due_s = changed | self._failed, set(), math.inf
+        if self._has_listed and not changed:
             return
-        # A node that is alone has nobody to share with. It sweeps as soon as that changes.
+        # After a failure or a cancellation below, the next call lists all logs.
+        has_listed, self._has_listed = self._has_listed, False
         members = node.replica.entry_store.ledger.members()
         if not any(key != node.node_key and is_present(node, key) for key in members):
-            self._sweep_due_s = 0.0
-            return
-        among = None
-        if is_sweep:
-            self._sweep_due_s = trio.current_time() + SWEEP_S
-        else:
-            records = {item: file_record(node.replica.store, item) for item in changed}
-            among = {one.owner if one else item for item, one in records.items()} | self._running
-        tasks = await trio.to_thread.run_sync(_tasks_with_logs, node.home.path, among)
-        self._running = set()
-        for task in sorted(tasks):
-            try:
-                await self._publish(task)
-            except MeshError as error:
-                fields = (("task", id_text(task)), ("error", error.message))
-                node.log(Log("warning", "file.log_not_attached", fields))
+            return  # A node that is alone has nobody to share with.
+        if (node.home.path / attempt_logs.FOLDER).is_dir():
+            await self._collect_among(changed if has_listed else None)
+        self._has_listed = True
 
-    async def _publish(self, task: WorknodeId) -> None:
-        node, home = self.node, self.node.home.path
-        attempts = await trio.to_thread.run_sync(attempt_logs.attempts_of, home, id_text(task))
+    async def _collect_among(self, changed: Collection[WorknodeId] | None) -> None:
+        node, slices = self.node, TimeSlices(self.node, is_background=changed is None)
+        tasks = set()
+        for item in changed or ():
+            store = node.replica.store
+            is_deleted = store.cell(item, (NS_PLAIN, DELETED, REGISTER)) is not None
+            file = file_record(store, item) if is_deleted else None
+            tasks.add(item if file is None else file.owner)
+            await slices.next()
+        among = None if changed is None else tasks
+        logs = await trio.to_thread.run_sync(_local_logs, node.home.path, among)
         await node.settled()
-        if not node.replica.store.exists(task):
-            return
-        for attempt in attempts:
-            path = attempt_logs.log_path(home, id_text(task), attempt)
-            record = logs_of(node.replica.store, task).get((node.node_key, attempt))
-            if attempt_logs.is_being_written(path):
-                self._running.add(task)
-            elif record is not None and record.is_deleted:
-                path.unlink(missing_ok=True)
-            elif (size := _size_of(path)) > (0 if record is None else record.size):
-                new = NewFile(
-                    task, f"attempt-{attempt}.log", ROLE_LOG, meta={"attempt": str(attempt)}
-                )
-                await attach_path(Context(node, is_running=True), new, path, size)
+        self._running = {log.task for log in logs if log.is_open}
+        for log in logs:
+            if not log.is_open and (record := self._record(log)) and record.is_deleted:
+                log.path.unlink(missing_ok=True)
+            elif not log.is_open and self._is_new(log, log.size):
+                self._waiting[log.path] = log
+                self._pack_due_s = min(self._pack_due_s, trio.current_time() + PACK_S)
+            await slices.next()
+
+    def _record(self, log: _LocalLog) -> FileRecord | None:
+        return logs_of(self.node.replica.store, log.task).get((self.node.node_key, log.attempt))
+
+    def _is_new(self, log: _LocalLog, size: int) -> bool:
+        """Whether *size* bytes of a log are more than is attached."""
+        if not self.node.replica.store.exists(log.task):
+            return False
+        record = self._record(log)
+        return size > 0 if record is None else size > record.size and not record.is_deleted
+
+    async def _attach(self, logs: list[_LocalLog]) -> None:
+        node, storage = self.node, FileStorage.of(self.node)
+        async with storage.reserve(sum(log.size for log in logs)), storage.lock:
+            stored = await storage.run(_store, storage.blobs, logs)
+            writes: list[Write] = []
+            for log, blob in zip(logs, stored, strict=True):
+                if blob is None:
+                    self._running.add(log.task)
+                elif self._is_new(log, blob[1]):
+                    meta = {"attempt": str(log.attempt)}
+                    new = NewFile(log.task, f"attempt-{log.attempt}.log", ROLE_LOG, meta=meta)
+                    writes += record_writes(node, new, *blob)[1]
+            if writes:
+                await node.submit(writes)
+
+    def _retry_later(self, log: _LocalLog, error: MeshError) -> None:
+        fields = (("task", id_text(log.task)), ("error", error.message))
+        self.node.log(Log("warning", "file.log_not_attached", fields))
+        self._failed.add(log.task)
+        self._retry_due_s = min(self._retry_due_s, trio.current_time() + RETRY_S)
 
 
 async def publish_logs(node: Node) -> None:
-    """Keep attaching the output logs of finished task runs to their tasks, until cancelled."""
-    await poll(node, "logs", LogPublisher(node).step, POLL_S)
+    """Keep attaching the logs of finished attempts to their tasks, until cancelled."""
+    await poll(node, "logs", LogPublisher.of(node).step, POLL_S)
 
 
-def _tasks_with_logs(home: Path, among: set[WorknodeId] | None) -> set[WorknodeId]:
-    """Return the tasks that have logs here: those *among* the given ones, or else all."""
-    logs = home / attempt_logs.FOLDER
-    if among is not None:
-        return {task for task in among if (logs / id_text(task)).exists()}
-    return {task for folder in logs.glob("*") if (task := id_bytes(folder.name)) is not None}
+def _local_logs(home: Path, tasks: Collection[WorknodeId] | None) -> list[_LocalLog]:
+    """Return the logs that *tasks* have here, or else all logs."""
+    if tasks is None:
+        folders = (home / attempt_logs.FOLDER).glob("*")
+        tasks = [task for folder in folders if (task := id_bytes(folder.name)) is not None]
+    logs = []
+    for task in tasks:
+        name = id_text(task)
+        for attempt in attempt_logs.attempts_of(home, name):
+            path = attempt_logs.log_path(home, name, attempt)
+            is_open = attempt_logs.is_being_written(path)
+            logs.append(_LocalLog(task, attempt, path, _size_of(path), is_open))
+    return logs
+
+
+def _store(blobs: BlobStore, logs: Sequence[_LocalLog]) -> list[tuple[bytes, int] | None]:
+    """Store *logs* durably. Return each one's hash and size; None if it is gone or open again."""
+    stored = [blobs.adopt(log.path, attempt_logs.is_being_written) for log in logs]
+    blobs.sync()
+    return stored
 
 
 def _size_of(path: Path) -> int:
     try:
         return path.stat().st_size
-    except FileNotFoundError:
+    except OSError:
         return 0

@@ -8,6 +8,8 @@ gone, removes surplus copies and deleted and expired files, and verifies old blo
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 import trio
@@ -19,6 +21,7 @@ from mesh.core.effects import Log
 from mesh.core.errors import DamagedRecord, MeshError
 from mesh.core.writes import AddToSet, RemoveFromSet
 from mesh.features.files.fetch import ensure_local
+from mesh.features.files.packs import ENTRY_FILES_MAX, fetch_packs, in_packs, packs_of
 from mesh.features.files.retention import (
     DAY_S,
     is_kept_elsewhere,
@@ -32,11 +35,13 @@ from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.rights import would_be_valid
+from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.placement import copy_delay_s, is_surplus
 from mesh.worknode.file_index import FileIndex
-from mesh.worknode.files import COPIES, FileRecord, file_record
+from mesh.worknode.files import COPIES, INTERNAL_ROLES, ROLE_LOG, FileRecord, file_record
+from mesh.worknode.text import id_text
 
 #: How often changed records are looked at, and how often all of them.
 POLL_S: Final = 1.0
@@ -52,6 +57,10 @@ ABSENT_S: Final = 600.0
 STEADY_S: Final = 7 * DAY_S
 #: The pause after a failed download. It doubles up to `SWEEP_S`.
 RETRY_S: Final = 5.0
+#: The least time between two confirmations of logs, patches and the like, so that they form packs.
+GATHER_S: Final = 5.0
+#: Such files go to the same members if one node attached them within this time.
+_PLACEMENT_MS: Final = 60_000
 #: A blob is removed once this process has seen it without a record for this long. So is a partial
 #: download that has not grown.
 ORPHAN_S: Final = DAY_S
@@ -65,6 +74,7 @@ class _PendingCopy:
     """When this node will next try to copy an attached file that has too few replicas."""
 
     due_s: float
+    is_internal: bool
     retry_s: float = RETRY_S
 
 
@@ -76,6 +86,7 @@ class Replicator:
     storage: FileStorage
     _pending: dict[WorknodeId, _PendingCopy] = field(factory=dict)
     _has_work: trio.Event = field(factory=trio.Event)
+    _gather_until_s: float = 0.0
     #: Every holder that a reviewed record named, and whether it was considered reliable then.
     _reliable: dict[NodeKey, bool] = field(factory=dict)
     #: Since when each of them has been reliable without a break.
@@ -144,6 +155,7 @@ class Replicator:
                 self._orphaned_s.pop(digest, None)
             has_bytes = is_stored or storage.blobs.partial_size(digest)
             if records and not live and has_bytes and may_discard(node):
+                await storage.run(_remove_originals, node.home.path, node.node_key, records)
                 await storage.run(storage.blobs.remove, digest)
             if live and is_stored and self._is_surplus(live):
                 # The confirmations go first: a crash then leaves a cached file, not a false copy.
@@ -175,7 +187,8 @@ class Replicator:
             self._pending.pop(record.id, None)
             return
         due_s = trio.current_time() + (0 if is_stored else delay_s)
-        pending = self._pending.setdefault(record.id, _PendingCopy(due_s))
+        new = _PendingCopy(due_s, record.role in INTERNAL_ROLES)
+        pending = self._pending.setdefault(record.id, new)
         pending.due_s = min(pending.due_s, due_s)
         self._has_work.set()
 
@@ -184,8 +197,12 @@ class Replicator:
         copies = sum(map(self._counts, record.holders))
         others = self._online() - record.holders
         candidates = [key for key in others if is_permanent(self.node, key)]
-        own, digest = self.node.node_key, record.digest
-        return copy_delay_s(own, digest, record.size, copies=copies, candidates=candidates)
+        key = record.digest
+        if record.role in INTERNAL_ROLES:
+            # The same members take all files of a pack.
+            key = record.author + b"%d" % (record.created_ms // _PLACEMENT_MS)
+        own = self.node.node_key
+        return copy_delay_s(own, key, record.size, copies=copies, candidates=candidates)
 
     def _counts(self, holder: NodeKey) -> bool:
         """Whether *holder* is reliable. From now on, a change of that has all files reviewed."""
@@ -221,24 +238,59 @@ class Replicator:
             await self._has_work.wait()
             self._has_work = trio.Event()
             while self._pending:
-                for file_id, pending in list(self._pending.items()):
-                    if pending.due_s <= trio.current_time():
-                        await self._try_copy(file_id, pending)
+                await self.copy_due()
                 await trio.sleep(POLL_S)
 
-    async def _try_copy(self, file_id: WorknodeId, pending: _PendingCopy) -> None:
+    async def copy_due(self) -> None:
+        """Fetch and confirm the files whose turn has come."""
+        now_s, online = trio.current_time(), self._online()
+        due = {key: pending for key, pending in self._pending.items() if pending.due_s <= now_s}
+        if now_s < self._gather_until_s and len(due) < ENTRY_FILES_MAX:
+            due = {key: pending for key, pending in due.items() if not pending.is_internal}
+        records, slices = [], TimeSlices(self.node)
+        for file_id in due:
+            record = self._still_needed(file_id)
+            if record and (record.holders & online or self.storage.blobs.has(record.digest)):
+                records.append(record)
+            await slices.next()
+        for pack in packs_of(records):
+            await self._copy(pack)
+        if any(record.role in INTERNAL_ROLES for record in records):
+            self._gather_until_s = trio.current_time() + GATHER_S
+
+    async def _copy(self, records: list[FileRecord]) -> None:
         node, blobs = self.node, self.storage.blobs
-        record = self._still_needed(file_id)
-        if record is None or not (record.holders & self._online() or blobs.has(record.digest)):
-            return
-        try:
-            await ensure_local(Context(node, is_running=True), record)
-            async with self.storage.lock:
-                if self._still_needed(file_id) and blobs.has(record.digest):
-                    await node.submit([AddToSet(file_id, NS_COMMENT, COPIES, node.node_key)])
-        except MeshError as error:
-            fields = (("sha256", record.digest.hex()), ("error", error.message))
-            node.log(Log("warning", "file.not_copied", fields))
+        missing = [record for record in records if not blobs.has(record.digest)]
+        intact = await fetch_packs(node, missing)
+        for record in records:
+            # Another member may have taken it during an earlier download.
+            if record.digest not in intact and self._still_needed(record.id):
+                try:
+                    await ensure_local(Context(node, is_running=True), record)
+                except MeshError as error:
+                    self._retry_later(record, error)
+                else:
+                    intact.add(record.digest)
+        stored = [record for record in records if record.digest in intact]
+        await in_packs(stored, self._confirm, self._retry_later)
+
+    async def _confirm(self, records: list[FileRecord]) -> None:
+        node = self.node
+        async with self.storage.lock:
+            writes = [
+                AddToSet(record.id, NS_COMMENT, COPIES, node.node_key)
+                for record in records
+                if self._still_needed(record.id) and self.storage.blobs.has(record.digest)
+            ]
+            if writes:
+                await node.submit(writes)
+        for write in writes:
+            self._pending.pop(write.node, None)
+
+    def _retry_later(self, record: FileRecord, error: MeshError) -> None:
+        fields = (("sha256", record.digest.hex()), ("error", error.message))
+        self.node.log(Log("warning", "file.not_copied", fields))
+        if pending := self._pending.get(record.id):
             pending.due_s = trio.current_time() + pending.retry_s
             pending.retry_s = min(2 * pending.retry_s, SWEEP_S)
 
@@ -281,6 +333,18 @@ class Replicator:
             return False
         del self._orphaned_s[digest]
         return True
+
+
+def _remove_originals(home: Path, own: NodeKey, records: list[FileRecord]) -> None:
+    """Remove the attempt logs that this node attached as *records*, unless they have grown."""
+    for record in records:
+        attempt = record.meta.get("attempt", "")
+        if (record.author, record.role) == (own, ROLE_LOG) and attempt.isdecimal():
+            with suppress(OSError, ValueError):
+                path = attempt_logs.log_path(home, id_text(record.owner), int(attempt))
+                if path.stat().st_size == record.size and not attempt_logs.is_being_written(path):
+                    path.unlink()
+                    path.parent.rmdir()
 
 
 def _is_suspect(record: FileRecord, info: BlobInfo, now_ms: int) -> bool:

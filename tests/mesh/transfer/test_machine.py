@@ -129,10 +129,17 @@ def test_a_disk_error_ends_the_download() -> None:
 
 def test_a_remote_read_reuses_its_route() -> None:
     files = machine()
-    locate = sent(files.local(ReadRemote(1, SUBJECT, (A,), 2, 3), NOW))[LINKS[A]]
+    locate = sent(files.local(ReadRemote(1, SUBJECT, (A, B), 2, 3), NOW))[LINKS[A]]
     read = sent(answer(files, A, locate, 9))[LINKS[A]]
     assert answer(files, A, read, 9, b"toolong") == [Reply(1, (9, b"too"))]
-    assert isinstance(sent(files.local(ReadRemote(2, SUBJECT, (A,), 5, 3), NOW))[LINKS[A]], Read)
+    assert isinstance(sent(files.local(ReadRemote(2, SUBJECT, (A, B), 5, 3), NOW))[LINKS[A]], Read)
+
+
+def test_a_remote_read_searches_only_if_its_holder_is_no_neighbour() -> None:
+    (direct,) = sent(machine().local(ReadRemote(1, SUBJECT, (A,), 2, 3), NOW)).values()
+    assert isinstance(direct, Read)
+    searched = sent(machine().local(ReadRemote(1, SUBJECT, (FAR,), 2, 3), NOW))
+    assert isinstance(searched[LINKS[A]], Locate)
 
 
 def test_a_relay_forwards_once_and_keeps_no_transfer() -> None:
