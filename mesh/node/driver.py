@@ -15,7 +15,8 @@ from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager
 from copy import copy
 from typing import Any, Final, Generic, Protocol, TypeVar, assert_never
 
@@ -48,6 +49,7 @@ from mesh.core.inputs import (
     OutboxDrained,
     OutboxFull,
     Received,
+    Submit,
     Tick,
 )
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
@@ -61,6 +63,7 @@ from mesh.node.ports import EnginePort, StorePort
 from mesh.node.readers import Readers
 from mesh.node.requests import REQUEST_S_MAX, Requests
 from mesh.node.step import BatchFailed
+from mesh.node.write_window import UNAWAITED, Window, Windows
 
 #: A batch ends after this much engine time, so that links and interfaces can run.
 BATCH_MS_MAX: Final = 50
@@ -140,6 +143,7 @@ class Driver(Generic[E]):
     inbox: Inbox = field(factory=Inbox)
     requests: Requests = field(factory=Requests)
     readers: Readers = field(factory=Readers)
+    _windows: Windows = field(factory=Windows)
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
     _failures: int = 0
@@ -165,6 +169,48 @@ class Driver(Generic[E]):
             raise copy(self.failure) from self.failure.__cause__
         return await self.requests.ask(self.inbox.put, make, timeout_s=timeout_s)
 
+    async def submit(self, make: Callable[[int], Submit]) -> object:
+        """Submit writes like any request; inside `one_entry`, only apply them and return None."""
+        if trio.lowlevel.current_task() in self._windows.members and (
+            window := await self._window()
+        ):
+            window.apply(make(UNAWAITED))
+            return None
+        return await self.request(make)
+
+    async def settled(self) -> None:
+        """Wait until the state is durable, or inside `one_entry` will be when the block ends."""
+        if self._windows.current() is None:
+            await self.readers.settled()
+            self._windows.current()
+
+    @asynccontextmanager
+    async def one_entry(self) -> AsyncIterator[None]:
+        """Gather the calling task's writes in a write window. They are durable after the block."""
+        task, members = trio.lowlevel.current_task(), self._windows.members
+        if task in members:
+            yield
+            return
+        seen = members[task] = set()
+        try:
+            await self._window()
+            yield
+        finally:
+            del members[task]
+            # Also after an error, which may have been caused by state that is now lost.
+            try:
+                await self.readers.settled()
+            except MeshError as error:
+                raise Unknown(f"{error.message}, so the operation's outcome is unknown") from error
+            for window in seen:
+                window.check()
+
+    async def _window(self) -> Window | None:
+        if self._windows.current() is None and self.failure is None and self.requests.is_open:
+            self.inbox.put_back(())
+            await self._windows.wait()
+        return self._windows.current()
+
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Start the node's state machine, then feed it batches of inputs until cancelled."""
         try:
@@ -177,14 +223,23 @@ class Driver(Generic[E]):
                     await self._recover()
                     continue
                 until_s = self._wait_until_s()
-                await self.inbox.wait(until_s)
-                await self.inbox.gather(min(until_s, self._gather_until_s))
+                if not self._windows.is_wanted:
+                    await self.inbox.wait(until_s)
+                if not self._windows.is_wanted:
+                    await self.inbox.gather(min(until_s, self._gather_until_s))
                 if self._rebuild_reason is not None:
                     self._fail([], self._rebuild_reason)
                     continue
-                await self._attempt(self._collect)
+                window = None
+                if self._windows.is_wanted:
+                    self.readers.close_barrier()
+                    window = await self._windows.open(
+                        lambda item: self._handle(item, self._clock())
+                    )
+                await self._attempt(self._collect, window)
         finally:
             self.requests.stop()
+            self._windows.dismiss()
             self.readers.reject_readers(
                 Unavailable("the node is stopping", hint="start it again: mesh up")
             )
@@ -202,22 +257,32 @@ class Driver(Generic[E]):
         # Add 1 ms, so that the truncated clock has certainly reached the deadline.
         return (self._due_ms + 1) / 1000
 
-    async def _attempt(self, collect: Callable[[list[Input]], list[Effect]] | None) -> None:
+    async def _attempt(
+        self,
+        collect: Callable[[list[Input], list[Effect]], list[Effect]] | None,
+        window: Window | None = None,
+    ) -> None:
         """
         Process one batch of inputs: run the state machine, commit, then send and reply.
 
         *collect* feeds the inputs to the state machine; if it is None, the batch is the state
         machine's start call. If the batch fails, so do its requests, and the state is reloaded.
+        *window* has the inputs that the state machine has already handled.
         """
-        taken: list[Input] = []
+        taken, effects = ([], []) if window is None else (window.inputs, window.effects)
         began_s = trio.current_time()
+        if window is not None and window.error is not None:
+            self._fail(taken, window.error)
+            return
         try:
-            effects = self._begin() if collect is None else collect(taken)
+            effects = self._begin() if collect is None else collect(taken, effects)
             if not effects and not taken and collect is not None:
                 await self.readers.open_barrier()
                 return
             await self._commit(effects)
         except BatchFailed as failed:
+            if window is not None:
+                window.error = failed.error
             self._fail(taken, failed.error)
             return
         if any(isinstance(item, Received) for item in taken) and any(
@@ -237,13 +302,12 @@ class Driver(Generic[E]):
             self._recorder.record_input(now, None)
         return self._flush(step.start(self.engine, now))
 
-    def _collect(self, taken: list[Input]) -> list[Effect]:
+    def _collect(self, taken: list[Input], effects: list[Effect]) -> list[Effect]:
         """
         Feed one batch of queued inputs to the node's state machine, and return its effects.
 
-        The inputs are also appended to *taken*. A batch is limited by count and by time.
+        They are appended to *taken* and *effects*. A batch is limited by count and by time.
         """
-        effects: list[Effect] = []
         self.readers.close_barrier()
         reach("before_engine")
         now = self._clock()
@@ -384,6 +448,7 @@ class Driver(Generic[E]):
         self.requests.fail_accepted(
             Unknown("the node restarted after an internal error before it responded")
         )
+        self._windows.dismiss()
         self._links.is_paused = True
         self._links.reset("the node is restarting after an internal error")
         self._note("driver.batch_failed", error, in_a_row=self._failures)

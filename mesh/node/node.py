@@ -7,7 +7,7 @@ Interfaces and programs that embed a node use `Node` and nothing below it.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any, Final, cast
 
@@ -257,7 +257,17 @@ class Node:
         *session* names the agent that is writing, and *level* is the consistency level. It raises
         the same errors as `request`.
         """
-        return await self.request(lambda number: Submit(number, tuple(writes), level, session))
+        driver = self._parts.driver
+        return await driver.submit(lambda number: Submit(number, tuple(writes), level, session))
+
+    def one_entry(self) -> AbstractAsyncContextManager[None]:
+        """
+        Return a block whose writes share an entry, and are on disk when it ends.
+
+        Inside it, `submit` returns None as soon as the writes are applied, so nothing may be done
+        there that relies on their durability. See `mesh.node.write_window`.
+        """
+        return self._parts.driver.one_entry()
 
     async def issue_grant(
         self,
@@ -292,7 +302,7 @@ class Node:
 
     async def settled(self) -> None:
         """Wait for any database commit in progress, so that the caller reads only durable state."""
-        await self._parts.driver.readers.settled()
+        await self._parts.driver.settled()
 
     def distrust(self, error: MeshError) -> None:
         """Schedule a rebuild of the node's state from its log, as the caller found it corrupt."""

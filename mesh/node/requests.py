@@ -44,6 +44,11 @@ class Requests:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    @property
+    def is_open(self) -> bool:
+        """Whether requests are still taken, because the node is not stopping."""
+        return self._stopped is None
+
     async def ask(
         self,
         put: Callable[[Input], Awaitable[None]],

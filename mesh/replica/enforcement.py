@@ -60,7 +60,9 @@ class Enforcement:
         return tasks
 
     def _log_size(self) -> int:
-        return -1 if self.replica.entry_store.is_behind else len(self.replica.table.hlcs)
+        if self.replica.entry_store.is_behind:
+            return -1
+        return len(self.replica.table.hlcs) - (self.replica.writer.group is not None)
 
     def _applies(self, gate: Gate, task_id: WorknodeId, hlc: int, dot: Dot) -> bool:
         try:

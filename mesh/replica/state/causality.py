@@ -67,8 +67,9 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     """
     Return whether the author of entry number *later* had already seen entry *earlier*.
 
-    None means that this depends on an entry that has not arrived. For entries that list no causal
-    dependencies, such as those of the first release, only the author's own log is considered.
+    None means that this depends on an entry that has not arrived or is not sealed yet. For entries
+    that list no causal dependencies, such as those of the first release, only the author's own log
+    is considered.
 
     Cost: at worst O(entries with timestamps between the two).
     """
@@ -82,6 +83,8 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     todo, is_complete = [later], True
     while todo and not follows(todo[-1]):
         n = todo.pop()
+        if not table.ids[n]:
+            return None
         lane = entry_store.ledger.lane(table.authors[n], LANE_DATA)
         assert lane is not None, "it is held"
         last = table.seqs[n]
