@@ -1346,6 +1346,13 @@ class WorkerClaimArgs(TypedDict):
     skip: tuple[str, ...]
 
 
+class WorkerFinishArgs(TypedDict):
+    node: str
+    attempt: int
+    calls: tuple[tuple[str, Any], ...]
+    next: tuple[tuple[str, Any], ...]
+
+
 class WorkerRecallArgs(TypedDict):
     pass
 
@@ -1354,3 +1361,9 @@ class WorkerStatusArgs(TypedDict):
     node: str
     attempt: int
     finished: bool
+
+
+class WorkerWatchArgs(TypedDict):
+    node: str
+    attempt: int
+    seconds: float

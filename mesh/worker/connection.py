@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from attrs import frozen
+from attrs import field, frozen
 
 from mesh.api.socket import client
 from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable
@@ -51,6 +51,7 @@ class Connection:
     echo: Callable[[str], None]
     #: Prints a message on standard error, once.
     note: Callable[[str], None]
+    kept: client.KeptConnections = field(factory=client.KeptConnections, kw_only=True)
 
     @property
     def call(self) -> Caller:
@@ -104,7 +105,26 @@ class Connection:
             sent["process"] = self.process.text()
         return {**sent, "session": self.session}
 
-    def _send(self, operation: str, arguments: Mapping[str, Any], timeout_s: float | None) -> Any:
+    def stream(
+        self,
+        operation: str,
+        arguments: Mapping[str, Any],
+        on_item: Callable[[Any], None],
+        *,
+        until: Callable[[], bool],
+    ) -> Any:
+        """Call a long poll that lasts for its argument `seconds`, or until *until* is true."""
+        timeout_s = arguments["seconds"] + client.RESPONSE_TIMEOUT_S
+        return self._send(operation, arguments, timeout_s, on_item, until)
+
+    def _send(
+        self,
+        operation: str,
+        arguments: Mapping[str, Any],
+        timeout_s: float | None,
+        on_item: Callable[[Any], None] = lambda _: None,
+        until: Callable[[], bool] | None = None,
+    ) -> Any:
         # The node ends a long poll when its caller goes away, but only if the call is streamed.
         is_long_poll = operation in OPERATIONS and OPERATIONS[operation].is_long_poll
         try:
@@ -115,8 +135,10 @@ class Connection:
                     operation,
                     self.request_arguments(operation, arguments),
                     timeout_s=timeout_s,
-                    on_item=(lambda _: None) if is_long_poll else None,
+                    on_item=on_item if is_long_poll else None,
                     warn=self.note,
+                    kept=self.kept,
+                    until=until,
                 )
         except client.NotRunning:
             pass

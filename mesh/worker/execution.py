@@ -1,8 +1,8 @@
 """
 Executing one attempt: the I/O around the state machine in `mesh.worker.attempt`.
 
-The calling thread reads the command's output and never waits for the node. One helper thread polls
-the claim and reports progress, and another one makes checkpoints.
+The calling thread reads the command's output and never waits for the node. Helper threads watch the
+claim, report progress and make checkpoints.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.core.errors import MeshError
+from mesh.core.errors import MeshError, NotFound
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
@@ -42,8 +42,9 @@ from mesh.worker.protocols import (
 )
 from mesh.worker.watchdog import Watchdog
 
-#: How often the claim is checked while a command runs.
+#: The pause before each stream about the claim. A shorter command needs none.
 STATUS_S: Final = 1.0
+_WATCH_S: Final = 300.0
 #: Progress is reported at most this often. Only the latest report is sent.
 PROGRESS_S: Final = 2.0
 #: The time between checkpoints doubles from the first value to the second.
@@ -106,7 +107,7 @@ class Execution:
     def run(self) -> Report:
         """Run the task's command and return its outcome; any exception becomes a failure report."""
         checkout = None
-        threading.Thread(target=self._poll_claim, daemon=True).start()
+        threading.Thread(target=self._watch, daemon=True).start()
         try:
             checkout = self.toolkit.workspace.prepare(self.assignment)
             self._supervise(self.toolkit.driver.start(self.assignment, checkout), checkout)
@@ -291,12 +292,33 @@ class Execution:
 
     # -- helper threads -------------------------------------------------------------------------
 
-    def _poll_claim(self) -> None:
-        progress_at_s = 0.0
-        while not self._ended.wait(STATUS_S):
-            self._check_claim(finished=False)
-            if time.monotonic() >= progress_at_s and self._send_progress():
-                progress_at_s = time.monotonic() + PROGRESS_S
+    def _watch(self) -> None:
+        if self._ended.wait(STATUS_S):
+            return
+        threading.Thread(target=self._report_progress, daemon=True).start()
+        task, attempt = self.assignment.task["id"], self.assignment.attempt
+        arguments = {"node": task, "attempt": attempt, "seconds": _WATCH_S}
+        can_stream = True
+        while not self._ended.is_set():
+            try:
+                if can_stream:
+                    ended = self._ended.is_set
+                    self.connection.stream("worker_watch", arguments, self._on_status, until=ended)
+                else:
+                    self._check_claim(finished=False)
+            except MeshError as error:
+                # A node of an earlier release must be polled, and so must one without room.
+                can_stream = error.code != NotFound.code
+                if not self._ended.is_set():
+                    self._check_claim(finished=False)
+            self._ended.wait(STATUS_S)
+
+    def _report_progress(self) -> None:
+        while not self._ended.wait(PROGRESS_S if self._send_progress() else STATUS_S):
+            pass
+
+    def _on_status(self, status: Mapping[str, Any]) -> None:
+        self._events.put(ClaimChanged(ClaimState(status["state"])))
 
     def _check_claim(self, *, finished: bool) -> None:
         """
@@ -308,7 +330,7 @@ class Execution:
         arguments = {"node": task, "attempt": attempt, "finished": finished}
         with suppress(MeshError):
             status = self.connection.call_once("worker_status", arguments, timeout_s=_CALL_S_MAX)
-            self._events.put(ClaimChanged(ClaimState(status["state"])))
+            self._on_status(status)
 
     def _send_progress(self) -> bool:
         progress = self._progress

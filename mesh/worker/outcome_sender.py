@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 from attrs import define, evolve
 
@@ -13,6 +15,9 @@ from mesh.storage import spool
 from mesh.worker.attempt import final_call
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
+
+if TYPE_CHECKING:
+    from mesh.features.tasks.worker_queue import WorkerClaim
 
 
 @define(eq=False)
@@ -25,10 +30,15 @@ class OutcomeSender:
     #: Where the worker was started.
     folder: Path
     has_run: bool
+    #: Returns the arguments of `worker_claim` if the job wants another task now.
+    wants_next: Callable[[], Mapping[str, Any] | None] = lambda: None
+    #: The claim that came with the node's response. The caller must run or release its task.
+    next: WorkerClaim | None = None
     #: Whether the result awaits review or landing.
     is_pending: bool = False
     _file: Path | None = None
     _records_sent: int = 0
+    _is_stepwise: bool = False
 
     def run(self) -> bool:
         """
@@ -64,18 +74,18 @@ class OutcomeSender:
         task, folder = self.assignment.task["id"], str(self.folder)
         return final_call(task, self.report, folder=folder, has_run=self.has_run)
 
+    def _as_sent(self, call: Call) -> tuple[str, dict[str, Any]]:
+        return call.operation, self.connection.request_arguments(call.operation, call.arguments)
+
     def _spool(self) -> None:
         connection, final = self.connection, self._final()
-
-        def stored(call: Call) -> tuple[str, dict[str, object]]:
-            return call.operation, connection.request_arguments(call.operation, call.arguments)
 
         entry = spool.SpoolEntry(
             connection.session,
             self.assignment.task["id"],
             self.assignment.attempt,
-            records=[stored(call) for call in self.report.records],
-            final=None if final is None else stored(final),
+            records=list(map(self._as_sent, self.report.records)),
+            final=None if final is None else self._as_sent(final),
         )
         with suppress(OSError):
             self._file = spool.save(connection.home.path, connection.process, entry)
@@ -83,6 +93,9 @@ class OutcomeSender:
     def _try(self) -> None:
         if self._file is None:
             self._spool()
+        if not self._is_stepwise and self._send_at_once():
+            return
+        self._is_stepwise = True
         for record in self.report.records[self._records_sent :]:
             self._send(record)
             self._records_sent += 1
@@ -93,6 +106,38 @@ class OutcomeSender:
             # The next attempt should learn why this result was not accepted.
             outcome = Outcome.LOST if refusal.code == Conflict.code else Outcome.TASK_FAILED
             self.report = evolve(self.report, outcome=outcome, text=refusal.message)
+
+    def _send_at_once(self) -> bool:
+        """
+        Send the records and the outcome in one call; return False if they must be sent one by one.
+
+        That is so if the claim has ended, if a call is refused, or if the node is too old.
+        """
+        if (final := self._final()) is None:
+            return False
+        wanted = self.wants_next() if self.report.outcome is Outcome.DONE else None
+        arguments = {
+            "node": self.assignment.task["id"],
+            "attempt": self.assignment.attempt,
+            "calls": list(map(self._as_sent, (*self.report.records, final))),
+            "next": wanted and list(wanted.items()),
+        }
+        try:
+            finished = self.connection.call_once("worker_finish", arguments)
+        except MeshError as error:
+            if is_transient(error):
+                raise
+            return False
+        self.next = finished["next"]
+        if finished["is_performed"] and final.operation == "done":
+            self._note_done(ClaimState(finished["state"]))
+        return finished["is_performed"]
+
+    def _note_done(self, state: ClaimState) -> None:
+        if state is ClaimState.RELEASED:
+            text = "it waits for its open subtasks"
+            self.report = evolve(self.report, outcome=Outcome.DEFERRED, text=text)
+        self.is_pending = state is ClaimState.DELIVERED
 
     def _conclude(self, final: Call) -> MeshError | None:
         """
@@ -109,11 +154,9 @@ class OutcomeSender:
                 return None
             if (refusal := self._send(final)) is not None or final.operation != "done":
                 return refusal
-            state = self._state()
-            if state is ClaimState.RELEASED:
-                text = "it waits for its open subtasks"
-                self.report = evolve(self.report, outcome=Outcome.DEFERRED, text=text)
-        elif state.is_lost:
+            self._note_done(self._state())
+            return None
+        if state.is_lost:
             self.report = evolve(self.report, outcome=Outcome.LOST)
         self.is_pending = state is ClaimState.DELIVERED
         return None

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
     from mesh.features.query.listing import WorknodeRef
+    from mesh.features.tasks.attempt_end import Finished
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.review import GateCheck
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
@@ -38,6 +39,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["worker_status"], args: Args, /, *, timeout_s: float = ...
     ) -> WorkerStatus: ...
+    @overload
+    def __call__(
+        self, op: Literal["worker_finish"], args: Args, /, *, timeout_s: float = ...
+    ) -> Finished: ...
     @overload
     def __call__(
         self, op: Literal["backlog"], args: Args, /, *, timeout_s: float = ...

@@ -2,7 +2,8 @@
 The worker of `mesh work`: its jobs, its circuit breaker and its shutdown.
 
 Each job is a thread with its own session. It waits in the node for a claim, executes the attempt
-and sends the report. The main thread handles signals and `mesh drain`.
+and sends the report, with which it usually gets its next claim. The main thread handles signals
+and `mesh drain`.
 """
 
 from __future__ import annotations
@@ -182,9 +183,9 @@ class Worker:
     # -- a job ----------------------------------------------------------------------------------
 
     def _work(self, job: Connection) -> None:
-        last_token = None
-        while not self._closing.is_set():
-            claim = self._next_claim(job)
+        last_token, next_claim = None, None
+        while next_claim or not self._is_stopping():
+            claim, next_claim = next_claim or self._next_claim(job), None
             task = claim["task"]
             if task is None:
                 if claim["empty"] and self._is_finished(job):
@@ -199,16 +200,32 @@ class Worker:
                 self._busy.add(job.session)
             assignment = Assignment(task, held["attempt"], job)
             try:
-                if may_start and not self._closing.is_set():
-                    self._attempt(job, assignment, claim)
+                if may_start and not self._is_stopping():
+                    next_claim = self._attempt(job, assignment, claim)
                 else:
                     unused = Report(Outcome.INTERRUPTED)
                     OutcomeSender(job, assignment, unused, self._folder, has_run=False).run()
             finally:
-                self._busy.discard(job.session)
+                if next_claim is None:
+                    self._busy.discard(job.session)
             last_token = held["token"]
             if not is_new:
                 self._closing.wait(_IDLE_S)
+
+    def _is_stopping(self) -> bool:
+        return self._closing.is_set() or self.connection.stopping.is_set()
+
+    def _wanted_next(self) -> Mapping[str, Any] | None:
+        """Return the arguments with which a job claims a task as it finishes one, if it may."""
+        registration = Registration(self.connection.home.path, self.connection.process)
+        with self._lock:
+            if self._is_stopping() or self.breaker.cause is not None or registration.is_draining():
+                return None
+            return {**self.task_filter, "skip": self._passed_over(time.monotonic())}
+
+    def _passed_over(self, now_s: float) -> list[str]:
+        self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}
+        return list(self._skipped)[-_SKIPPED_MAX:]
 
     def _next_claim(self, job: Connection) -> WorkerClaim:
         """
@@ -220,8 +237,7 @@ class Worker:
         with self._lock:
             is_admitted = self.breaker.admits(job.session, time.time())
             suspects = list(self.breaker.suspects) if self.breaker.cause else []
-            self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}
-            skipped = list(self._skipped)[-_SKIPPED_MAX:]
+            skipped = self._passed_over(now_s)
             wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
         if not is_admitted:
             self._closing.wait(1.0)
@@ -252,7 +268,10 @@ class Worker:
             return {"task": None, "empty": False}
         return claim
 
-    def _attempt(self, job: Connection, assignment: Assignment, claim: WorkerClaim) -> None:
+    def _attempt(
+        self, job: Connection, assignment: Assignment, claim: WorkerClaim
+    ) -> WorkerClaim | None:
+        """Run a task and report its outcome; return the next claim, if one came with that."""
         task, began_s = assignment.task, time.monotonic()
         execution = Execution(self.toolkit, job, assignment)
         report = execution.run()
@@ -275,11 +294,14 @@ class Worker:
         if claim["exclusive"] and execution.was_cut_short:
             question = f"{UNKNOWN_OUTCOME}\n{_last_line(report.text)}"
             final = evolve(report, outcome=Outcome.NEEDS_ANSWER, text=question)
-        sender = OutcomeSender(job, assignment, final, self._folder, execution.has_run)
+        sender = OutcomeSender(
+            job, assignment, final, self._folder, execution.has_run, self._wanted_next
+        )
         self._announce(sender, is_sent=sender.run(), began_s=began_s)
         if is_open != was_open and self.failure is None:
             job.echo(self._pause_notice(report) if is_open else "resumed")
         self._attempt_ended.set()
+        return sender.next
 
     def _announce(self, sender: OutcomeSender, *, is_sent: bool, began_s: float) -> None:
         report, task = sender.report, sender.assignment.task

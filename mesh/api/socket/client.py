@@ -32,6 +32,8 @@ _READ_S_MAX: Final = 0.5
 _READ_BYTES: Final = 256 * 1024
 #: The longest timeout whose milliseconds fit in a C `int`.
 _POLL_S_MAX: Final = (2**31 - 1) / 1_000
+#: Idle connections that one process keeps. Each takes a file descriptor of the node.
+_KEPT_MAX: Final = 16
 #: By HTTP status.
 _EXIT_CODES: Final = {400: 2, 403: 6, 404: 3, 409: 4, 412: 5, 413: 2, 503: 7, 504: 7}
 
@@ -59,6 +61,40 @@ class Interrupted(Unknown):
     """The connection to the node broke after a request was sent, so its outcome is unknown."""
 
     code: ClassVar[str] = "unknown"
+
+
+class KeptConnections:
+    """The open connections of a process that makes many calls. Threads may share it."""
+
+    def __init__(self) -> None:
+        self._idle: list[tuple[str, socket]] = []
+
+    def take(self, path: Path | str) -> socket | None:
+        """Return a connection to *path* that the node has not closed, if one is idle."""
+        while True:
+            try:
+                kept_path, connection = self._idle.pop()
+            except IndexError:
+                return None
+            connection.settimeout(0)
+            try:
+                connection.recv(1)
+            except BlockingIOError:
+                if kept_path == str(path):
+                    return connection
+            except OSError:
+                pass
+            connection.close()
+
+    def keep(self, path: Path | str, connection: socket) -> None:
+        if len(self._idle) < _KEPT_MAX:
+            self._idle.append((str(path), connection))
+        else:
+            connection.close()
+
+    def __del__(self) -> None:
+        while self._idle:
+            self._idle.pop()[1].close()
 
 
 def connect(path: Path | str, timeout_s: float) -> socket:
@@ -125,12 +161,15 @@ def call(
     on_item: Callable[[Any], None] | None = None,
     warn: Callable[[str], None],
     on_warning: Callable[[str], None] | None = None,
+    kept: KeptConnections | None = None,
+    until: Callable[[], bool] | None = None,
 ) -> Any:
     """
     Run one operation on the node that listens at *path*.
 
     *warn* receives notes about the connection, and the operation's warnings unless *on_warning*
-    takes them.
+    takes them. A connection is taken from *kept*, and returned there. The call is abandoned, as if
+    it had timed out, soon after *until* returns true.
 
     Raises:
         NotRunning: Nothing listens there; nothing was sent.
@@ -139,7 +178,8 @@ def call(
     """
     wait_s = RESPONSE_TIMEOUT_S if timeout_s is None else timeout_s
     try:
-        response = _call_jsonl(path, name, arguments, wait_s, on_item)
+        request = {"op": name, "arguments": arguments, "tell": on_item is not None}
+        response = _call_jsonl(path, request, wait_s, on_item, kept=kept, until=until)
         if response is None:
             from mesh.api.socket import legacy_http  # noqa: PLC0415 - see above
 
@@ -170,40 +210,48 @@ def call(
 
 def _call_jsonl(
     path: Path | str,
-    name: str,
-    arguments: Mapping[str, Any],
+    request: Mapping[str, Any],
     wait_s: float,
     on_item: Callable[[Any], None] | None,
+    *,
+    kept: KeptConnections | None,
+    until: Callable[[], bool] | None,
 ) -> dict[str, Any] | None:
     """
     Send one request to the node as a JSON line, and return its response.
 
     Returns None if the node is of an older version that speaks only HTTP, and so did nothing.
     """
-    request = {"op": name, "arguments": arguments, "tell": on_item is not None}
-    connection = connect(path, wait_s)
+    connection = (kept and kept.take(path)) or connect(path, wait_s)
+    connection.settimeout(wait_s if wait_s <= _POLL_S_MAX else None)
+    is_reusable = False
     try:
         # A node that rejects a request early stops reading, but its response can still be read.
         with suppress(BrokenPipeError, ConnectionResetError):
             # The blank line ends the request for a node that parses it as HTTP.
             connection.sendall(json.dumps(request).encode() + b"\n\n")
-        for line in _lines(connection, wait_s):
+        for line in _lines(connection, wait_s, until):
             if line.startswith(b"HTTP/"):
                 return None
             document: dict[str, Any] = json.loads(line)
             if "told" not in document:
+                # After some errors the node hangs up, which may not be visible yet.
+                is_reusable = "error" not in document
                 return document
             if on_item is not None:
                 on_item(document["told"])
     finally:
-        connection.close()
+        if kept is not None and is_reusable:
+            kept.keep(path, connection)
+        else:
+            connection.close()
     raise ConnectionResetError
 
 
-def _lines(connection: socket, wait_s: float) -> Iterator[bytes]:
+def _lines(connection: socket, wait_s: float, until: Callable[[], bool] | None) -> Iterator[bytes]:
     """Yield the received lines, dropping an incomplete last one."""
     parts: list[bytes] = []
-    while data := _receive(connection, wait_s):
+    while data := _receive(connection, wait_s, until):
         first, *more = data.split(b"\n")
         parts.append(first)
         for part in more:
@@ -211,7 +259,7 @@ def _lines(connection: socket, wait_s: float) -> Iterator[bytes]:
             parts = [part]
 
 
-def _receive(connection: socket, wait_s: float) -> bytes:
+def _receive(connection: socket, wait_s: float, until: Callable[[], bool] | None) -> bytes:
     """Return the next bytes, or none at the end; raise TimeoutError after *wait_s* of silence."""
     deadline_s = time.monotonic() + wait_s
     connection.settimeout(min(wait_s, _READ_S_MAX))
@@ -219,5 +267,5 @@ def _receive(connection: socket, wait_s: float) -> bytes:
         try:
             return connection.recv(_READ_BYTES)
         except TimeoutError:
-            if time.monotonic() >= deadline_s:
+            if time.monotonic() >= deadline_s or (until is not None and until()):
                 raise

@@ -137,10 +137,10 @@ async def claim_best(
             if (will_retry or is_stealing) and await wait_for_grant(context, task_filter.under):
                 continue
             break
-        promised = node.tasks.promised
-        promised.add(task)
         if on_selected is not None:
             on_selected(task)
+        promised = node.tasks.promised
+        promised.add(task)
         with suppress(Conflict, Precondition):  # Another agent claimed it first.
             try:
                 if pause:

@@ -28,11 +28,18 @@ from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.ready import count
+from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.subscriptions import Subscription
-from mesh.operations.args import WorkerClaimArgs, WorkerRecallArgs, WorkerStatusArgs
+from mesh.operations.args import (
+    WorkerClaimArgs,
+    WorkerRecallArgs,
+    WorkerStatusArgs,
+    WorkerWatchArgs,
+)
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.gates import lineage
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes
 
@@ -46,7 +53,7 @@ _FOLLOWER_POLL_S: Final = 10.0
 _DEBOUNCE_S_MAX: Final = 0.1
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
 SKIP_S: Final = 30.0
-#: A command counts as running for this long after its worker last asked for the claim's status.
+#: A command counts as running for this long after its worker last asked about the claim.
 _RUNNING_S: Final = 12.0
 
 
@@ -78,6 +85,10 @@ class Recalled(TypedDict):
     recalled: int
 
 
+class _NeedsVoters(Exception):
+    """The selected task is exclusive, so its claim may take long."""
+
+
 @define(eq=False)
 class WorkerQueue:
     """The idle workers of one node, whose requests wait in FIFO order for a task to claim."""
@@ -103,6 +114,7 @@ class _Waiter:
     args: WorkerClaimArgs
     queue: WorkerQueue
     deadline_s: float
+    may_ask_voters: bool = True
     #: Holds the turn and the event subscription while this waiter is first in line.
     _turn: ExitStack = field(factory=ExitStack)
     _events: Subscription | None = None
@@ -114,7 +126,7 @@ class _Waiter:
         key = repr([value for name, value in self.args.items() if name != "seconds"])
         line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         with self._turn:
-            while (task := await self._claim(task_filter)) is None:
+            while (task := await self.claim(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
                     return {"task": None, "empty": True}
                 await self._wait(line)
@@ -131,7 +143,8 @@ class _Waiter:
         self.deadline_s = trio.current_time()
         self._sleep.cancel()
 
-    async def _claim(self, task_filter: TaskFilter) -> WorknodeId | None:
+    async def claim(self, task_filter: TaskFilter) -> WorknodeId | None:
+        """Search once, and claim the best task that can be claimed."""
         node = self.context.node
         await refresh_backlog(node, TimeSlices(node))
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
@@ -160,9 +173,12 @@ class _Waiter:
     def _accept(self) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
         skipped = set(map(id_bytes, self.args["skip"]))
-        return lambda task: task not in skipped and task not in self.queue.withheld
+        withheld, running = self.queue.withheld, self.context.services.get(RunningCommands).by_task
+        return lambda task: task not in skipped and task not in withheld and task not in running
 
     def _on_selected(self, task: WorknodeId) -> None:
+        if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
+            raise _NeedsVoters
         self._selected.append(task)
         self._events = None
         self._turn.close()
@@ -213,7 +229,7 @@ def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
     }
 
 
-def _held_by(context: Context) -> WorknodeId | None:
+def held_claim(context: Context, *, besides: WorknodeId | None = None) -> WorkerClaim | None:
     """
     Return a task that the calling worker has already claimed, if any.
 
@@ -223,17 +239,23 @@ def _held_by(context: Context) -> WorknodeId | None:
     node.tasks.refresh()
     if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
-    claims = node.tasks.claims_of(caller.author)
-    return next((task for task, claim in claims.items() if claim.session == caller.session), None)
+    for task, claim in node.tasks.claims_of(caller.author).items():
+        if claim.session == caller.session and task != besides:
+            return _claimed(context, task)
+    return None
+
+
+def _note_trust(context: Context, args: WorkerClaimArgs) -> None:
+    if args["trust"]:
+        context.services.add(LocalTrust(tuple(args["trust"])))
 
 
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
-    if args["trust"]:
-        context.services.add(LocalTrust(tuple(args["trust"])))
-    if (task := _held_by(context)) is not None:
-        return _claimed(context, task)
+    _note_trust(context, args)
+    if (held := held_claim(context)) is not None:
+        return held
     queue = context.services.get(WorkerQueue)
     wait_s = args["seconds"] if context.has_listener and context.is_running else 0
     waiter = _Waiter(context, args, queue, trio.current_time() + wait_s)
@@ -244,6 +266,18 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
         queue.waiters.discard(waiter)
 
 
+async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:
+    """Claim the best task, unless there is none or its voters would have to be asked."""
+    _note_trust(context, args)
+    queue = context.services.get(WorkerQueue)
+    waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
+    try:
+        task = await waiter.claim(TaskFilter.of(args))
+    except _NeedsVoters:
+        return None
+    return None if task is None else _claimed(context, task)
+
+
 async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
     waiters = context.services.get(WorkerQueue).waiters
     own = [waiter for waiter in waiters if waiter.context.process == context.process]
@@ -252,13 +286,52 @@ async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:
     return {"recalled": len(own)}
 
 
-async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
+def _has_claimed(context: Context, task: WorknodeId) -> bool:
     replica = context.node.replica
-    task = resolve(replica, args["node"])
-    state, task_state = claim_state(context, task, args["attempt"]), replica.store.task_state(task)
-    if Caller.of(context).last_claim(replica, task_state) is not None:
-        context.services.get(WorkerQueue).withhold(task, 0 if args["finished"] else _RUNNING_S)
-    # While the command runs, it may still unblock its task.
-    if args["finished"] and state is ClaimState.HELD and task_state.status == "blocked":
-        state = ClaimState.BLOCKED
+    return Caller.of(context).last_claim(replica, replica.store.task_state(task)) is not None
+
+
+def finished_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
+    """Note that the caller's command for *task* has exited, and return the state of its claim."""
+    if _has_claimed(context, task):
+        context.services.get(WorkerQueue).withheld.pop(task, None)
+        context.services.get(RunningCommands).finish(task)
+    state = claim_state(context, task, attempt)
+    # While the command ran, it could still unblock its task.
+    is_blocked = context.node.replica.store.task_state(task).status == "blocked"
+    return ClaimState.BLOCKED if state is ClaimState.HELD and is_blocked else state
+
+
+async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
+    task = resolve(context.node.replica, args["node"])
+    if args["finished"]:
+        state = finished_state(context, task, args["attempt"])
+    else:
+        state = claim_state(context, task, args["attempt"])
+        if _has_claimed(context, task):
+            context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
     return {"state": state, "has_result": True} if has_result(context, task) else {"state": state}
+
+
+async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
+    """Emit the state of the caller's claim, and then each change, until its command has exited."""
+    node, task = context.node, resolve(context.node.replica, args["node"])
+    state = claim_state(context, task, args["attempt"])
+    if not (context.has_listener and context.is_running and _has_claimed(context, task)):
+        return {"state": state}
+    with context.services.get(RunningCommands).track(task) as command:
+        told = None
+        with trio.move_on_after(args["seconds"]):
+            while not command.is_finished:
+                command.wake = trio.Event()
+                await node.settled()
+                state = claim_state(context, task, args["attempt"])
+                command.depends_on = frozenset(lineage(node.replica.store, task))
+                if state is not told:
+                    told = state
+                    await context.emit({"state": state})
+                await command.wake.wait()
+        if not command.is_finished:
+            # Until the worker has opened its next stream.
+            context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
+    return {"state": state}

@@ -15,6 +15,10 @@ _UNUSED_LIMIT: Final = next(spec for spec in _READY.arguments if spec.name == "l
 _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
 )
+_ATTEMPT: Final = Argument(
+    "attempt", "int", required=True, least=0, help="The number of the caller's attempt at the task."
+)
+_DONE: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "done")
 _MISSING: Final = (3, "no such item")
 
 FAMILY: Final = Family(
@@ -72,13 +76,7 @@ FAMILY: Final = Family(
             "mesh.features.tasks.worker_queue:status",
             (
                 _TASK,
-                Argument(
-                    "attempt",
-                    "int",
-                    required=True,
-                    least=0,
-                    help="The number of the caller's attempt at the task.",
-                ),
+                _ATTEMPT,
                 Argument(
                     "finished",
                     "flag",
@@ -93,6 +91,57 @@ FAMILY: Final = Family(
             text="Until the command has ended, this node's workers are not offered the task.",
             answer="`state`: held, completed, delivered, failed, released, blocked, superseded or "
             "withdrawn",
+            errors=(_MISSING,),
+        ),
+        Operation(
+            "worker_watch",
+            "mesh.features.tasks.worker_queue:watch",
+            (
+                _TASK,
+                _ATTEMPT,
+                Argument(
+                    "seconds", "number", default=300.0, least=0, most=300, help="How long to watch."
+                ),
+            ),
+            effect="read",
+            acts=True,
+            is_long_poll=True,
+            is_command=False,
+            help="Stream the state of a worker's claim whenever it changes.",
+            text="It ends early when the worker reports that its command has exited. Meanwhile, "
+            "this node's workers are not offered the task.",
+            answer="`state`, as for `worker_status`",
+            errors=(_MISSING,),
+        ),
+        Operation(
+            "worker_finish",
+            "mesh.features.tasks.attempt_end:finish",
+            (
+                _TASK,
+                _ATTEMPT,
+                Argument(
+                    "calls",
+                    "pairs",
+                    default=(),
+                    help="The operations that record and end the attempt, with their arguments.",
+                ),
+                Argument(
+                    "next",
+                    "pairs",
+                    default=(),
+                    help="The arguments of `worker_claim`, to claim another task without waiting.",
+                ),
+                _PROCESS,
+            ),
+            effect="write",
+            acts=True,
+            bytes_max=_DONE.bytes_max,
+            is_command=False,
+            help="End an attempt and claim the next task, usually in one entry.",
+            text="The calls are performed only while the claim is held. The first refusal is the "
+            "error; earlier calls remain in effect, and nothing is claimed.",
+            answer="`is_performed`, the claim's `state`, and `next`: null or the new claim",
+            needs="CLAIM",
             errors=(_MISSING,),
         ),
         Operation(

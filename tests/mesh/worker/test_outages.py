@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from mesh.core.errors import MeshError, Precondition, StorageError, Unknown
+from mesh.core.errors import MeshError, NotFound, Precondition, StorageError, Unknown
 from mesh.observe.processes import identity
 from mesh.storage import Home, spool
 from mesh.worker.connection import Connection
@@ -23,10 +23,12 @@ from tests.released.release import ReleasedMachine
 def deliver(
     home: Path, monkeypatch: pytest.MonkeyPatch, *answers: str | MeshError | None
 ) -> tuple[list[str], OutcomeSender]:
-    """Deliver a result to a node that gives these answers; a string is a claim state."""
+    """Deliver a result to an old node that gives these answers; a string is a claim state."""
     sent, script = [], iter(answers)
 
     def call_once(_: Connection, operation: str, __: object) -> Any:
+        if operation == "worker_finish":
+            raise NotFound("this node has no such operation")
         sent.append(operation)
         if isinstance(answer := next(script), MeshError):
             raise answer

@@ -1,0 +1,83 @@
+"""The end of an attempt: its records, its outcome and the job's next claim, in one entry."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from typing import Any, Final, TypedDict
+
+from mesh.core.errors import MeshError, UsageError
+from mesh.core.workers import ClaimState
+from mesh.features.tasks import worker_queue
+from mesh.features.tasks.worker_queue import WorkerClaim
+from mesh.operations.args import WorkerFinishArgs
+from mesh.operations.arguments import check
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.token_scope import scoped_arguments
+from mesh.worknode.resolve import resolve
+
+#: These only write to the log once they have submitted anything, so they may share an entry.
+_ENDING: Final = frozenset(
+    {"usage_record", "change_record", "gate_verdict", "file_upload"}
+    | {"done", "fail", "ask", "release", "worker_abandon"}
+)
+
+
+class Finished(TypedDict):
+    """
+    The response to a worker that ends an attempt.
+
+    Attributes:
+        is_performed: False if the claim was no longer held, so that nothing was written.
+        state: That of the attempt's claim afterwards.
+        next: The job's next claim. One that an earlier, unanswered call made is always returned.
+    """
+
+    is_performed: bool
+    state: ClaimState
+    next: WorkerClaim | None
+
+
+async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
+    """Perform an attempt's last calls and claim the next task. The first refusal is raised."""
+    require_among(_ENDING, args["calls"])
+    wanted = _claim_arguments(context, args["next"]) if args["next"] else None
+    await refresh_backlog(context.node, TimeSlices(context.node))
+    async with context.node.one_entry():
+        task = resolve(context.node.replica, args["node"])
+        is_held = worker_queue.finished_state(context, task, args["attempt"]) is ClaimState.HELD
+        if is_held:
+            await perform_all(context, args["calls"])
+        await context.node.settled()
+        state = worker_queue.finished_state(context, task, args["attempt"])
+        claim = worker_queue.held_claim(context, besides=task)
+        if claim is None and wanted is not None and is_held and state is not ClaimState.HELD:
+            # The result stands in any case, and `worker_claim` will meet the error again.
+            with suppress(MeshError):
+                claim = await worker_queue.claim_at_once(context, wanted)
+    return {"is_performed": is_held, "state": state, "next": claim}
+
+
+def require_among(names: Collection[str], calls: Sequence[tuple[str, Any]]) -> None:
+    """Raise UsageError unless each of *calls* is one of the operations *names*, with arguments."""
+    for name, arguments in calls:
+        if name not in names or not isinstance(arguments, dict):
+            raise UsageError(
+                f"{name!r:.60} cannot be performed in this call, or has no object of arguments",
+                hint=f"use one of {', '.join(sorted(names))}, or call it by itself",
+            )
+
+
+async def perform_all(context: Context, calls: Sequence[tuple[str, Any]]) -> None:
+    """Perform *calls* in order, as the caller."""
+    for name, arguments in calls:
+        await context.node.settled()
+        own = {"session": context.session or None, "answer": "short"}
+        await perform(context, OPERATIONS[name], {**arguments, **own})
+
+
+def _claim_arguments(context: Context, pairs: Sequence[tuple[str, Any]]) -> Any:
+    operation = OPERATIONS["worker_claim"]
+    return scoped_arguments(context, operation, check(operation.arguments, dict(pairs)))
