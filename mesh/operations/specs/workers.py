@@ -18,7 +18,7 @@ _TASK: Final = Argument(
 _ATTEMPT: Final = Argument(
     "attempt", "int", required=True, least=0, help="The number of the caller's attempt at the task."
 )
-_DONE: Final = next(spec for spec in tasks.FAMILY.operations if spec.name == "done")
+_DONE: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "done")
 _MISSING: Final = (3, "no such item")
 
 FAMILY: Final = Family(
