@@ -26,7 +26,7 @@ BENCHMARKS = (
     "calls",
     "interfaces",
     "claims",
-    "lifecycle",
+    "task_cost",
     "transfer",
     "consensus",
     "months",

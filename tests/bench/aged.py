@@ -33,6 +33,7 @@ MEMBERS = 4
 AGE_MS = 90 * 86_400_000
 #: Tasks left open, so that a new member has something to claim.
 LEFT = 100
+_TASK_ENTRIES = 11
 #: Tasks that one agent does.
 _TASKS_PER_AGENT = 500
 #: Entries of each member in one commit.
@@ -123,6 +124,13 @@ def add_tail(path: Path, entries: int) -> None:
         for _ in range(entries):
             member.step(now)
         member.commit()
+
+
+def finished(path: Path, *, entries: int) -> None:
+    """Create a home of one member with at least *entries* entries, whose tasks are all evicted."""
+    init_mesh(path, "bench", wall_ms(), node_name="bench")
+    add_tail(path, entries + -entries % _TASK_ENTRIES)
+    add_tail(path, 0)
 
 
 def aged(path: Path, entries: int) -> Path:

@@ -30,12 +30,12 @@ import trio
 from cli.daemon.main import COLLECT_AFTER
 from mesh.core.inputs import EVENTUAL
 from mesh.node.node import open_node
-from tests.bench import apply, claims, crdt_libraries, landing, lifecycle, visible, writes
-from tests.bench.capacity.sqlite_file import TaskTable
+from tests.bench import apply, claims, crdt_libraries, landing, visible, writes
 from tests.bench.commands import MESH, run_python
 from tests.bench.corpus import KEYS, UPDATES
 from tests.bench.measure import best, machine, rss_bytes, timed, version_of
 from tests.bench.members import LOOPBACK, founded
+from tests.bench.task_table import TaskTable
 from tests.cli.machine import LOOPBACK_ONLY
 from tests.mesh.worker.git.projects import ENVIRONMENT
 
@@ -67,12 +67,6 @@ def _claims(folder: Path, size: Size) -> Iterator[Line]:
         latency_ms[name], rate[name] = 1e3 * median(paced), len(unpaced) / seconds
     yield Line("Claim, 100 agents once a second each", "ms", latency_ms.pop("mesh"), latency_ms)
     yield Line("Claims, 100 agents without pauses", "/s", rate.pop("mesh"), rate)
-
-
-def _lifecycle(_: Path, size: Size) -> Iterator[Line]:
-    origin_s, replica_s, sqlite_s = lifecycle.measure(size(lifecycle.ROUNDS))
-    for where, cpu_s in (("its own node", origin_s), ("each other node", replica_s)):
-        yield Line(f"CPU per task on {where}", "ms", 1e3 * cpu_s, {"SQLite": 1e3 * sqlite_s})
 
 
 def _updates(_: Path, size: Size) -> Iterator[Line]:
@@ -137,7 +131,6 @@ def _landing(folder: Path, size: Size) -> Iterator[Line]:
 
 SECTIONS: Final = {
     "claims": _claims,
-    "lifecycle": _lifecycle,
     "updates": _updates,
     "writes": _writes,
     "commands": _commands,

@@ -1,37 +1,54 @@
-"""The capacity benchmark still runs, and the node accepts its recorded traffic."""
+"""The capacity benchmark still runs, and the node accepts its replayed traffic."""
 
 import xml.etree.ElementTree as ET
 
 import pytest
 
-from tests.bench.capacity import report, sqlite_file, workload
-from tests.bench.capacity.__main__ import measure
-from tests.bench.capacity.workload import Result
+from tests.bench.capacity import report
+from tests.bench.capacity.homes import aged_home
+from tests.bench.capacity.nodes import CURRENT
+from tests.bench.capacity.trial import Plan, next_machines, run_trial
+from tests.bench.capacity.workload import Result, Trial
+
+
+def _step(machines, *, limit):
+    lag_s = 0.9 if machines <= limit else 1.1
+    figures = {"entries_per_s": 9, "cpu": 0.5, "generator_cpu": 0.1, "memory_bytes": 2**20}
+    return Result(machines=machines, lag_s=lag_s, delay_s=0.01, **figures)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("system", ["current", "release", "sdk"])
-def test_a_short_run_relays_the_traffic_of_another_machine(system):
-    (run,) = measure(system, 2.0, [1])
-    assert run.agents == 200
-    assert run.entries_per_s > 0 and run.log_bytes_per_report > 0
-    assert run.relayed > 0
+def test_replayed_landings_complete_their_tasks_in_the_home_and_on_the_running_node(tmp_path):
+    aged = aged_home(tmp_path, CURRENT, "land", 20, recorded=4)
+    assert aged.tasks == 24
+    trial = run_trial(aged, tmp_path, Plan(seconds=1, machines=[2], jobs=2))
+    assert [step.agents for step in trial.steps] == [300]
+    # Each machine has at least played the recording's setup, which lands four tasks.
+    assert trial.replayed[0] >= 8
 
 
-def test_the_sqlite_baseline_runs_the_load(tmp_path):
-    run = sqlite_file.measure(tmp_path / "tasks.db", 1, seconds=0.7, report_s=0.5)
-    assert run.agents == 2 * workload.AGENTS
-    assert run.claim_s > 0 and run.delay_s > 0
+@pytest.mark.parametrize("limit", [-1, 0, 2, 3, 40, 399, 500])
+def test_the_search_ends_near_the_limit(limit):
+    steps = []
+    while (machines := next_machines(steps, 399)) is not None:
+        steps.append(_step(machines, limit=limit))
+        assert len(steps) < 12
+    served = max((step.agents for step in steps if step.keeps_up), default=0)
+    assert served <= 100 * (min(limit, 399) + 1) <= 1.15 * served
 
 
-def test_the_report_names_the_last_run_within_the_limit():
-    figures = {"claim_s": 0.1, "claim_p99_s": 0.2, "cpu": 0.5, "disk_bytes_per_task": 900}
-    runs = [
-        Result(machines=0, delay_s=0.01, **figures),
-        Result(machines=9, delay_s=0.01, lag_s=0.9, **figures),
-        Result(machines=19, delay_s=0.01, lag_s=1.1, **figures),
-    ]
-    results = {"a & b": runs, "slow agents": [Result(machines=0, delay_s=2.0, **figures)]}
+def test_the_report_names_the_last_step_within_the_limit():
+    work = {
+        "aged_tasks": 9,
+        "entries_per_task": 2,
+        "replayed": (1, 1),
+        "local": (1, 1),
+        "copies": 1,
+    }
+    results = {
+        name: Trial(steps=[_step(machines, limit=limit) for machines in (0, 9, 19)], **work)
+        for name, limit in (("a & b", 9), ("slow", -1))
+    }
     assert "| a & b | 1,000 | 2,000 |" in report.tables(results)
-    assert "| slow agents | none | 100 |" in report.tables(results)
+    assert "| slow | none | 100 |" in report.tables(results)
     assert "a & b: 1,000" in ET.fromstring(report.svg(results)).itertext()

@@ -6,7 +6,7 @@ import pytest
 
 from mesh.core.version import VERSION
 from mesh.replica.bootstrap.sender import BOOTSTRAP_ENTRIES_MIN
-from tests.bench.finished_tasks import build as build_home
+from tests.bench.aged import finished
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import COMMITS, LATEST, ReleasedMachine
@@ -206,7 +206,7 @@ def test_member_of_the_other_version_joins_a_mesh_with_many_finished_tasks(
     old, new = ReleasedMachine(tmp_path / "old", release), Machine(tmp_path / "new")
     founder, member = [old, new][::order]
     # The home has evicted tasks, so 0.1.0 has to rebuild its state from the log.
-    build_home(founder.home, BOOTSTRAP_ENTRIES_MIN // 2)
+    finished(founder.home, entries=3 * BOOTSTRAP_ENTRIES_MIN // 2)
     try:
         founder.ok("up", *LOOPBACK_ONLY)
         member.ok("join", founder.ok("invite")["tickets"][0], "--name", "member", *LOOPBACK_ONLY)

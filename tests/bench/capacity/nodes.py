@@ -62,7 +62,7 @@ class Node:
     pid: int
 
     def __init__(self, home: Path, version: str = CURRENT) -> None:
-        self.home, self._environment = home, environment(version)
+        self.home, self.version, self._environment = home, version, environment(version)
         self._command = [sys.executable, "-m", "cli", "--home", str(home)]
 
     def run(self, *words: str) -> Any:
@@ -173,15 +173,19 @@ class Project:
     @contextmanager
     def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
         options, script = MODES[self._mode]
-        words = ("work", "--under", self.id, "--jobs", str(jobs), "--no-keep-awake", *options)
+        words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
+        words += ("--no-keep-awake",) if self._node.version == CURRENT else ()
         with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
             yield self._worker
 
     def wait_until_done(self) -> None:
-        """Wait until the worker has completed every task. Cost: one call per task and second."""
-        for task in self.tasks:
-            while (status := self._node.ask("show", node=task)["status"]) != "completed":
-                assert status != "failed", task
-                self._node.check(self._worker)
-                time.sleep(1)
-        self.tasks.clear()
+        """Wait until the worker has completed every task, with few and cheap calls."""
+        node = self._node
+
+        def is_done() -> bool:
+            node.check(self._worker)
+            status = node.ask("show", node=self.tasks[-1])["status"]
+            assert status != "failed", self.tasks[-1]
+            return status == "completed" and node.completed(node=self.id) == len(self.tasks)
+
+        wait_until(is_done, "the worker's tasks", 1)

@@ -1,31 +1,35 @@
 """
-Scripted peers that play the recorded traffic to the node over real encrypted links.
+Scripted peers that replay other machines' work to the node, over real encrypted links.
 
-The links are those of a settled mesh. Each author's messages arrive on one link; half of the other
-links announce its entries; and the node relays everything once, to an observer. Lag is measured
-there, so it includes the commit. The peers confirm claims at once and always report equal roots,
-so the node does no anti-entropy.
+The links are those of a large, settled mesh. Each author's messages arrive on one link; half of the
+other links announce its entries; and the node relays everything once, to an observer. Lag is
+measured there, so it includes the commit. The peers serve the files that the node wants to copy,
+confirm claims at once, and always report equal roots, so the node does no anti-entropy.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from random import Random
 from typing import Any, Final
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
 from capability.entry import LANE_DATA
 from capability.keys import SeedSigner
 from mesh.channel import Channel, Closed
 from mesh.channel import Message as Data
-from mesh.core.limits import MESSAGE_BYTES_MAX
-from mesh.gossip.limits import ALL_PAIRS_MAX, HAVE_DELAY_MS, VIEW_MAX
+from mesh.core.limits import BEAT_MS, MESSAGE_BYTES_MAX
+from mesh.engine import hello
+from mesh.engine.wire import decode_message, encode_message
+from mesh.gossip.limits import HAVE_DELAY_MS, VIEW_MAX
 from mesh.gossip.messages import (
     Goodbye,
     Have,
+    HaveItem,
     Hello,
     Prune,
     Push,
@@ -33,37 +37,38 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from mesh.node.handshake import ChannelKeys
+from mesh.node.clock import wall_ms
+from mesh.node.handshake import ChannelKeys, run_handshake
+from mesh.swarm.confirmations import Seen, Written
+from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
-from tests.bench.capacity import version
-from tests.bench.capacity.traffic import Machine, Mesh
+from mesh.transfer.messages import Chunk, Locate, Read
+from tests.bench.capacity.history import signer_of
+from tests.bench.capacity.homes import AgedHome
+from tests.bench.capacity.replay import Author, Log, Player, Script
+from tests.bench.capacity.workload import AGENTS, TASK_S
+from tests.bench.measure import SEED
 
-_encode = version.wire.encode_message
 #: The dialling side of a link sends the pings.
 _PING_S: Final = 2.0
-
-
-def _decode(data: bytes) -> Any:
-    return version.wire.decode_message(data, size_max=MESSAGE_BYTES_MAX)
-
-
-def _relayed(data: bytes) -> Sequence[bytes]:
-    """Return the parts of a message that are relayed unchanged."""
-    message = _decode(data)
-    return message.entries if isinstance(message, Push) else (data,)
+#: The links on which entries arrive. The observer has the node's last link.
+_SOURCES: Final = VIEW_MAX - 1
+#: Entries that may be on their way while a new machine skips ahead.
+_SKIPPED_MAX: Final = 500
 
 
 @define(eq=False)
 class _Link:
     """One peer's connection. Its buffer is unlimited, so a slow node never slows the schedule."""
 
+    key: bytes
     stream: trio.SocketStream
     channel: Channel
     _output: bytearray = field(factory=bytearray)
     _wake: trio.Event = field(factory=trio.Event)
 
-    def send(self, data: bytes) -> None:
-        self.channel.send(data)
+    def send(self, message: Any) -> None:
+        self.channel.send(encode_message(message))
         self.flush()
 
     def flush(self) -> None:
@@ -86,127 +91,141 @@ class _Link:
 
 class Peers:
     """
-    The node's neighbours, for the first *count* machines of *mesh*.
+    The other machines of an aged home's mesh.
 
     Attributes:
-        lags: (when it was due, lag in seconds) of each relayed entry or message.
+        due_s: When each entry that the node has not relayed yet was due, oldest first.
+        lags_s: The lag of each relayed entry.
+        written: The number of entries so far.
+        most: The most machines that can be played.
+        served: The hashes of the files that the node has asked for.
     """
 
-    def __init__(self, mesh: Mesh, count: int) -> None:
-        self._mesh, self._machines = mesh, mesh.machines[:count]
-        # The observer takes one of the node's links, and with the node it is two of the members.
-        self._sources = count if count + 2 <= ALL_PAIRS_MAX else VIEW_MAX - 1
+    def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
+        self._script, self._log = Script(home.recording), Log(home.mesh_id)
+        self._nursery, self._random = nursery, Random(SEED)
+        self._authors = [Author(signer_of(n), leaf) for n, leaf in enumerate(home.grants)]
+        self._observer = self._authors.pop().signer
+        self._numbers = {author.signer.public: n for n, author in enumerate(self._authors)}
+        self._players: list[Player] = []
         self._links: list[_Link] = []
-        self._start_s = 0.0
-        self._due_s: dict[bytes, float] = {
-            part: sent.at_ms / 1000
-            for machine in self._machines
-            for sent in machine.sent
-            for part in (_relayed(sent.data) if sent.at_ms >= 0 else ())
-        }
-        self._schedule = sorted(self._messages(), key=lambda item: item[0])
-        self.lags: list[tuple[float, float]] = []
+        self._online = 0
+        self._unannounced: dict[int, dict[int, int]] = defaultdict(dict)
+        self.due_s: dict[bytes, float] = {}
+        self.lags_s: list[float] = []
+        self.written, self.most = 0, len(self._authors)
+        self.served: set[bytes] = set()
 
-    def _messages(self) -> Iterator[tuple[int, int, bytes]]:
-        """Yield (time in ms, link, message)."""
-        announced: dict[tuple[int, int], dict[int, int]] = defaultdict(dict)
-        for number, machine in enumerate(self._machines):
-            source = number % self._sources
-            # Of the two ends of a lazy link, only the first to get an entry announces it.
-            lazy = [(source + step) % self._sources for step in range(1, self._sources, 2)]
-            for sent in machine.sent:
-                yield sent.at_ms, source, sent.data
-                for link in lazy if sent.seq else ():
-                    phase_ms = link * HAVE_DELAY_MS // self._sources
-                    at_ms = sent.at_ms + HAVE_DELAY_MS - (sent.at_ms - phase_ms) % HAVE_DELAY_MS
-                    announced[at_ms, link][number] = sent.seq
-        unnamed = dict.fromkeys(range(self._sources), _keys(self._machines))
-        for (at_ms, link), seqs in sorted(announced.items()):
-            held = tuple(
-                version.HaveItem(number, LANE_DATA, seq, 1) for number, seq in sorted(seqs.items())
-            )
-            yield at_ms, link, _encode(Have(0, unnamed.pop(link, ()), held))
-
-    async def connect(self, address: tuple[str, int], nursery: trio.Nursery) -> None:
-        """Open the links, shape the broadcast trees, and send the earlier heartbeats."""
-        signers = [machine.signer for machine in self._machines[: self._sources]]
-        authors = tuple(sorted(_keys(self._machines)))
-        for signer in (*signers, self._mesh.observer) if signers else ():
-            link = await self._dial(address, signer)
-            is_observer = signer is self._mesh.observer
-            if not is_observer:
-                link.send(_encode(Prune(authors, rest=True)))
-                link.send(_encode(Relay(wanted=False, authors=authors)))
+    async def connect(self, address: tuple[str, int]) -> None:
+        """Open the links, and shape the broadcast trees."""
+        keys = tuple(sorted(self._numbers))
+        for author in self._authors[:_SOURCES]:
+            link = await self._dial(address, author.signer)
+            link.send(Prune(keys, rest=True))
+            link.send(Relay(wanted=False, authors=keys))
+            self._nursery.start_soon(self._announce, len(self._links), link)
             self._links.append(link)
-            nursery.start_soon(link.write)
-            nursery.start_soon(link.ping)
-            nursery.start_soon(self._read, link, is_observer)
-        for at_ms, link, data in self._schedule:
-            if at_ms < 0:
-                self._links[link].send(data)
+        await self._dial(address, self._observer)
 
     async def _dial(self, address: tuple[str, int], signer: SeedSigner) -> _Link:
-        keys = ChannelKeys.create(signer, self._mesh.mesh_id)
+        keys = ChannelKeys.create(signer, self._log.mesh_id)
         stream, channel = await trio.open_tcp_stream(*address), keys.channel(outbound=True)
-        await version.run_handshake(stream, channel, keys, expected=None)
-        link, hello, root = _Link(stream, channel), version.hello, bytes(32)
+        await run_handshake(stream, channel, keys, expected=None)
+        link, root = _Link(signer.public, stream, channel), bytes(32)
         features = (hello.PROTO_MIN, hello.PROTO_MAX, hello.FEATURES, "bench", hello.RULES_VERSION)
-        link.send(_encode(Hello(*features, root, root, (None, None), (), "", self._mesh.start_ms)))
+        link.send(Hello(*features, root, root, (None, None), (), "", wall_ms()))
+        self._nursery.start_soon(link.write)
+        self._nursery.start_soon(link.ping)
+        self._nursery.start_soon(self._read, link)
         return link
 
-    async def play(self, start_s: float) -> None:
-        """Send every message at its time after *start_s*."""
-        self._start_s = start_s
-        for at_ms, link, data in self._schedule:
-            if at_ms >= 0:
-                if (due_s := start_s + at_ms / 1000) > trio.current_time():
-                    await trio.sleep_until(due_s)
-                self._links[link].send(data)
+    async def grow(self, machines: int) -> None:
+        """Start machines up to this number, each at a random point of its first round."""
+        for number in range(self._online, max(machines, _SOURCES)):
+            self._nursery.start_soon(self._beat, number)
+            self._online += 1
+        script = self._script
+        for number in range(len(self._players), machines):
+            others = self._authors[:number] + self._authors[number + 1 : self._online]
+            holders = self._random.sample(others, len(script.recording.authors) - 1)
+            self._players.append(Player(script, self._log, [self._authors[number], *holders]))
+            for _ in range(len(script.setup) + self._random.randrange(len(script.round))):
+                self._write(self._players[-1], trio.current_time())
+            await self.drain(_SKIPPED_MAX)
+        await self.drain()
 
-    @property
-    def entries(self) -> int:
-        """The number of entries in the traffic."""
-        pushes = (sent for machine in self._machines for sent in machine.sent if sent.seq)
-        return sum(len(_relayed(sent.data)) for sent in pushes)
+    async def drain(self, most: int = 0) -> None:
+        """Wait until the node has relayed all but *most* entries."""
+        with trio.fail_after(300):
+            while len(self.due_s) > most:  # noqa: ASYNC110 - nothing is measured meanwhile
+                await trio.sleep(0.05)
 
-    def outstanding(self) -> list[tuple[float, float]]:
-        """Return the lags so far of what has not been relayed."""
-        now_s = trio.current_time() - self._start_s
-        return [(due_s, now_s - due_s) for due_s in self._due_s.values()]
+    async def play(self, machines: int) -> None:
+        """Send the entries of this many machines at random times, until cancelled."""
+        rate = machines * AGENTS / TASK_S * self._script.recording.entries_per_task
+        due_s = trio.current_time()
+        while machines:
+            due_s += self._random.expovariate(rate)
+            await trio.sleep_until(due_s)
+            self._write(self._players[self._random.randrange(machines)], due_s)
 
-    async def _read(self, link: _Link, is_observer: bool) -> None:
-        async for received in link.stream:
-            for event in link.channel.receive(bytes(received)):
-                if isinstance(event, Closed):
-                    raise ConnectionError(f"the node closed a link: {event.reason}")
-                if isinstance(event, Data):
-                    self._handle(link, event.data, is_observer=is_observer)
-            if link.channel.has_output:
-                link.flush()
+    def _write(self, player: Player, due_s: float) -> None:
+        entry = player.write(wall_ms())
+        number, encoded = self._numbers[entry.header.author], entry.encode()
+        self._links[number % _SOURCES].send(Push((encoded,)))
+        self.due_s[encoded] = due_s
+        self.written += 1
+        # Of the two ends of a lazy link, only the first to get an entry announces it.
+        for step in range(1, _SOURCES, 2):
+            self._unannounced[(number + step) % _SOURCES][number] = entry.header.seq
+
+    async def _announce(self, source: int, link: _Link) -> None:
+        unnamed = tuple(self._numbers)
+        while True:
+            await trio.sleep(HAVE_DELAY_MS / 1000)
+            if seqs := sorted(self._unannounced.pop(source, {}).items()):
+                items = tuple(HaveItem(number, LANE_DATA, seq, 1) for number, seq in seqs)
+                link.send(Have(0, unnamed, items))
+                unnamed = ()
+
+    async def _beat(self, number: int) -> None:
+        signer, pause_ms = self._authors[number].signer, self._random.randrange(BEAT_MS)
+        while True:
+            beat = Beat(signer.public, wall_ms(), "", 0, BEAT_MS)
+            signature = signer.sign(beat.signed_bytes(self._log.mesh_id))
+            self._links[number % _SOURCES].send(evolve(beat, signature=signature))
+            await trio.sleep(pause_ms / 1000)
+            pause_ms = BEAT_MS
+
+    async def _read(self, link: _Link) -> None:
+        async with link.stream:
+            async for received in link.stream:
+                for event in link.channel.receive(bytes(received)):
+                    if isinstance(event, Closed):
+                        raise ConnectionError(f"the node closed a link: {event.reason}")
+                    if isinstance(event, Data):
+                        self._handle(link, decode_message(event.data, size_max=MESSAGE_BYTES_MAX))
+                if link.channel.has_output:
+                    link.flush()
         raise ConnectionError("the node closed a link")
 
-    def _handle(self, link: _Link, data: bytes, *, is_observer: bool) -> None:
-        if is_observer and self._arrived(data):
-            return
-        match message := _decode(data):
-            case Push(entries) if is_observer:
-                for entry in entries:
-                    self._arrived(entry)
+    def _handle(self, link: _Link, message: Any) -> None:
+        match message:
+            case Push(entries) if link.key == self._observer.public:
+                due = filter(None, (self.due_s.pop(entry, None) for entry in entries))
+                self.lags_s += [trio.current_time() - due_s for due_s in due]
             case Roots(auth_root, data_root, nonce):
-                link.send(_encode(RootsReply(auth_root, data_root, nonce, equal=True)))
+                link.send(RootsReply(auth_root, data_root, nonce, equal=True))
             case Rows(exchange, base, last=True):
-                link.send(_encode(Rows(exchange, base, 0, last=True, rows=())))
+                link.send(Rows(exchange, base, 0, last=True, rows=()))
+            case Written(seq):
+                link.send(Seen(seq, 0))
+            case Locate(route, query, subject) if link is self._links[0]:
+                if (content := self._log.content(subject[1:])) is not None:
+                    link.send(Chunk((*route, link.key), query, len(content), b""))
+            case Read(route, query, subject, offset, length):
+                content = self._log.content(subject[1:]) or b""
+                self.served.add(hashlib.sha256(content).digest())
+                link.send(Chunk(route, query, len(content), content[offset : offset + length]))
             case Goodbye():
                 raise ConnectionError(f"the node refused a peer: {message.text}")
-            case _ if type(message).__name__ == "Written":
-                link.send(_encode(version.wire.Seen(message.seq, 0)))
-
-    def _arrived(self, part: bytes) -> bool:
-        due_s = self._due_s.pop(part, None)
-        if due_s is not None:
-            self.lags.append((due_s, trio.current_time() - self._start_s - due_s))
-        return due_s is not None
-
-
-def _keys(machines: Sequence[Machine]) -> tuple[bytes, ...]:
-    return tuple(machine.signer.public for machine in machines)

@@ -7,21 +7,18 @@ from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Final, TypeAlias
 
-from tests.bench.capacity.workload import LAG_S_MAX, Result
+from tests.bench.capacity.workload import LAG_S_MAX, Result, Trial
 
-#: The runs of each system, by ascending number of machines.
-Results: TypeAlias = Mapping[str, Sequence[Result]]
+Results: TypeAlias = Mapping[str, Trial]
 
 _WIDTH, _HEIGHT = 720, 400
 _LEFT, _RIGHT, _TOP, _BOTTOM = 64, 28, 84, 48
-_AGENTS: Final = (100, 300, 1_000, 3_000, 10_000, 30_000)
-_SECONDS: Final = {0.001: "1 ms", 0.01: "10 ms", 0.1: "100 ms", 1: "1 s", 10: "10 s"}
+_AGENTS: Final = (100, 300, 1_000, 3_000, 10_000, 40_000)
+_SECONDS: Final = {0.01: "10 ms", 0.1: "100 ms", 1: "1 s", 10: "10 s"}
 _COLOURS: Final = ("#1b6ca8", "#c0392b", "#7f8c8d", "#2e8b57", "#8e44ad")
 
 
-def _figure(value: float | None, scale: float = 1, unit: str = "") -> str:
-    if value is None or math.isnan(value):
-        return ""
+def _figure(value: float, scale: float = 1, unit: str = "") -> str:
     value *= scale
     return f"{value:,.0f}{unit}" if abs(value) >= 10 else f"{value:.2g}{unit}"
 
@@ -38,45 +35,39 @@ def _capacity(runs: Sequence[Result]) -> tuple[str, str]:
     return served[-1] if served else "none", failed[0] if failed else "not reached"
 
 
-def _at_capacity(runs: Sequence[Result]) -> tuple[str, ...]:
-    """Return the figures of the largest run that kept up, or else of the first."""
-    run = next((run for run in reversed(runs) if run.keeps_up), runs[0])
-    return (
-        _figure(run.claim_s, 1e3, " ms"),
-        _figure(run.cpu, 100, "%"),
-        _figure(run.memory_bytes, 2**-20, " MiB"),
-        _figure(run.log_bytes_per_report, unit=" B"),
-    )
-
-
 def tables(results: Results) -> str:
-    """Return a summary, and a table of all runs."""
-    summary = [(name, *_capacity(runs), *_at_capacity(runs)) for name, runs in results.items()]
+    """Return a summary, and a table of all steps."""
+    summary = [
+        (
+            name,
+            *_capacity(trial.steps),
+            f"{trial.aged_tasks:,}",
+            f"{trial.entries_per_task:.1f}",
+            *(f"{done:,} of {due:,}" for done, due in (trial.replayed, trial.local)),
+            f"{trial.copies:,}",
+        )
+        for name, trial in results.items()
+    ]
     details = [
         (
             name,
-            f"{run.agents:,}",
-            _figure(run.entries_per_s),
-            *(
-                _figure(s, 1e3, " ms")
-                for s in (run.lag_s, run.delay_s, run.claim_s, run.claim_p99_s)
-            ),
-            *(_figure(share, 100, "%") for share in (run.cpu, run.generator_cpu)),
-            _figure(run.memory_bytes, 2**-20, " MiB"),
-            *(
-                _figure(size, 1e-3, " kB")
-                for size in (run.memory_bytes_per_task, run.disk_bytes_per_task)
-            ),
+            f"{step.agents:,}",
+            _figure(step.entries_per_s),
+            *(_figure(s, 1e3, " ms") for s in (step.lag_s, step.delay_s)),
+            *(_figure(share, 100, "%") for share in (step.cpu, step.generator_cpu)),
+            _figure(step.memory_bytes, 2**-20, " MiB"),
         )
-        for name, runs in results.items()
-        for run in runs
+        for name, trial in results.items()
+        for step in trial.steps
     ]
+    top = (
+        *("", "Agents served", "Overloaded at", "Finished tasks before", "Entries per task"),
+        *("Replayed tasks completed", "Local tasks completed", "Files copied"),
+    )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),
-        *("Claim, median", "Claim, p99", "CPU", "Generator CPU", "Memory"),
-        *("Memory growth per task", "Disk growth per task"),
+        *("CPU", "Generator CPU", "Memory"),
     )
-    top = ("", "Agents served", "Overloaded at", "Claim", "CPU", "Memory", "Log per report")
     return f"{_markdown(top, summary)}\n\n{_markdown(header, details)}"
 
 
@@ -113,8 +104,8 @@ def svg(results: Results) -> str:
         parts.append(f'<path d="M{_LEFT} {_y(seconds)}H{_WIDTH - _RIGHT}" stroke={stroke}/>')
         parts.append(_text(_LEFT - 6, _y(seconds) + 4, label, "end"))
     parts += [_text(_x(n), _HEIGHT - _BOTTOM + 18, f"{n:,}", "middle") for n in _AGENTS]
-    for number, (name, runs) in enumerate(results.items()):
-        colour = _COLOURS[number % len(_COLOURS)]
+    for number, (name, trial) in enumerate(results.items()):
+        runs, colour = trial.steps, _COLOURS[number % len(_COLOURS)]
         path = "L".join(f"{_x(run.agents)} {_y(run.worst_s)}" for run in runs)
         parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
         parts += [

@@ -1,163 +1,167 @@
-"""
-One real node under load, for growing numbers of other machines.
-
-This module runs in a process that imports the version under test. It reads a number of machines
-from each line of its input, and answers with a line of JSON.
-"""
+"""One real node with its own workers, under the load of more and more other machines."""
 
 from __future__ import annotations
 
 import gc
-import json
-import os
+import math
 import shutil
-import signal
-import sqlite3
-import subprocess
-import sys
 import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from itertools import count
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 import trio
-from attrs import asdict, evolve
+from attrs import define, field
 
-from mesh.node.clock import OFFSET_VARIABLE, wall_ms
-from mesh.worknode.text import id_text
-from tests.bench.capacity import version, workload
-from tests.bench.capacity.agents import Agents
+from mesh.storage.blobs import BlobStore
+from tests.bench.capacity.homes import AgedHome
+from tests.bench.capacity.nodes import Node, Project
 from tests.bench.capacity.peers import Peers
-from tests.bench.capacity.traffic import Mesh
-from tests.bench.capacity.workload import AGENTS, LAG_S_MAX, TASK_S, WARM_UP_S, Result, median, p99
-from tests.bench.measure import cpu_s, rss_bytes
+from tests.bench.capacity.workload import AGENTS, LAG_S_MAX, TASK_S, Result, Trial
+from tests.bench.measure import cpu_s, percentile, rss_bytes
 
-#: The time allowed for the node's start and the agents' first claims: a base, and per machine.
-_START_S: Final = 3.0
-_START_S_PER_MACHINE: Final = 0.1
-_START_S_MAX: Final = 120.0
-
-
-class _Reading(NamedTuple):
-    time_s: float
-    node_cpu_s: float
-    own_cpu_s: float
-    memory_bytes: int
-    disk_bytes: int
+#: One `mesh work` has at most 64 jobs.
+_WORKERS: Final = 2
+#: The time in which the workers start their jobs, per job.
+_START_S: Final = 0.1
+#: A step ends early once the node is this far behind.
+_HOPELESS_S: Final = 3 * LAG_S_MAX
+#: The search ends when the fewest agents that overload the node are at most this many times the
+#: most that it serves.
+_PRECISION: Final = 1.15
 
 
-def _read(home: Path, pid: int) -> _Reading:
-    disk_bytes = sum(map(_used_bytes, home.glob("*.db")))
-    return _Reading(time.monotonic(), cpu_s(pid), time.process_time(), rss_bytes(pid), disk_bytes)
+@define
+class _LocalAgents:
+    """The node's own agents: the jobs of real workers, which get new tasks at a steady pace."""
+
+    projects: list[Project]
+    jobs: int
+    delays_s: list[float] = field(factory=list)
+    due: int = 0
+
+    @classmethod
+    @contextmanager
+    def working(cls, node: Node, mode: str, jobs: int) -> Iterator[_LocalAgents]:
+        projects = [Project(node, node.home.with_name(f"local-{n}"), mode) for n in range(_WORKERS)]
+        # The first tasks end one after another, as if the jobs had been running for a while.
+        for number in range(jobs):
+            projects[number % _WORKERS].add(round(TASK_S * number / jobs, 1))
+        with ExitStack() as stack:
+            for project in projects:
+                stack.enter_context(project.worker(jobs // _WORKERS))
+            yield cls(projects, jobs)
+
+    async def feed(self) -> None:
+        start_s = trio.current_time()
+        for self.due in count():
+            await trio.sleep_until(due_s := start_s + self.due * TASK_S / self.jobs)
+            await trio.to_thread.run_sync(self.projects[self.due % _WORKERS].add, TASK_S)
+            self.delays_s.append(trio.current_time() - due_s)
 
 
-def _used_bytes(path: Path) -> int:
-    with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
-        pages, free, size = (
-            database.execute(f"PRAGMA {name}").fetchone()[0]
-            for name in ("page_count", "freelist_count", "page_size")
-        )
-    return (pages - free) * size
+def next_machines(steps: Sequence[Result], most: int) -> int | None:
+    """Return the size to try next: grow until the node is overloaded, and then bisect."""
+    served = max((step for step in steps if step.keeps_up), key=_size, default=None)
+    failed = min((step for step in steps if not step.keeps_up), key=_size, default=None)
+    if served is None:
+        return 3 if failed is None else 0 if failed.machines else None
+    if failed is None:
+        machines = min((4 if served.cpu < 0.4 else 2) * (served.machines + 1) - 1, most)
+    elif failed.agents > _PRECISION * served.agents:
+        machines = (served.machines + failed.machines) // 2
+    else:
+        return None
+    return machines if machines > served.machines else None
 
 
-@contextmanager
-def _node(home: Path, offset_ms: int) -> Iterator[tuple[int, tuple[str, int]]]:
-    """Run a node with a shifted clock. Yield its process id and address."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
-    environment[OFFSET_VARIABLE] = str(offset_ms)
-    command = [sys.executable, "-m", "cli", "--home", str(home), "--json"]
-    up = [*command, "up", "--listen", "127.0.0.1:0", "--no-mdns"]
-    subprocess.run(up, env=environment, stdout=subprocess.DEVNULL, check=True, timeout=_START_S_MAX)
-    pid = int((home / "node.lock").read_text())
-    try:
-        status = json.loads(subprocess.check_output([*command, "status"], env=environment))
-        host, _, port = status["data"]["listen"][0].rpartition(":")
-        yield pid, (host, int(port))
-    finally:
-        os.kill(pid, signal.SIGKILL)
+def _size(step: Result) -> int:
+    return step.machines
 
 
-async def _wait_until_idle(pid: int) -> None:
-    """Wait for the work that follows a start, such as building indexes."""
-    before_s = -1.0
-    with trio.move_on_after(_START_S_MAX):
-        while (now_s := cpu_s(pid)) - before_s > 0.1:
-            before_s = now_s
-            await trio.sleep(0.5)
+def _p99(values: Sequence[float]) -> float:
+    return percentile(values, 0.99) if values else 0.0
 
 
-def _measured(pairs: list[tuple[float, float]]) -> list[float]:
-    return [value for at_s, value in pairs if at_s >= WARM_UP_S]
+async def _step(
+    pid: int, peers: Peers, local: _LocalAgents, machines: int, seconds: float
+) -> Result:
+    def clocks() -> tuple[float, ...]:
+        return trio.current_time(), cpu_s(pid), time.process_time(), peers.written
 
-
-def measure(mesh: Mesh, machines: int, *, report_s: float, uses_sdk: bool) -> Result:
-    """Run the load once, on a copy of the mesh's home."""
-    mesh.grow(machines)
-    home = mesh.home.with_name(f"run-{machines}")
-    shutil.copytree(mesh.home, home)
-    peers = Peers(mesh, machines)
-    agents = Agents(home, id_text(mesh.own_project), mesh.seconds, report_s, uses_sdk)
-    # A collection of the recorded traffic would pause the generator.
+    await peers.grow(machines)
+    # A collection would pause the generator.
     gc.collect()
     gc.freeze()
-    lead_s = _START_S + machines * _START_S_PER_MACHINE
-    start_ms = wall_ms() + int(1000 * lead_s)
-    with _node(home, mesh.start_ms - start_ms) as (pid, address):
-        before, after, lags = trio.run(_load, agents, peers, pid, address, start_ms)
-    shutil.rmtree(home)
-    seconds, node_s, own_s, memory, disk = (b - a for a, b in zip(before, after, strict=True))
-    tasks = (machines + 1) * AGENTS * seconds / TASK_S
-    claims = _measured(agents.claims)
+    await trio.sleep(LAG_S_MAX)
+    peers.lags_s.clear()
+    local.delays_s.clear()
+    before = clocks()
+    with trio.move_on_after(seconds):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(peers.play, machines)
+            while True:
+                await trio.sleep(0.5)
+                if min(peers.due_s.values(), default=math.inf) < trio.current_time() - _HOPELESS_S:
+                    nursery.cancel_scope.cancel()
+    took_s, node_s, own_s, entries = (b - a for a, b in zip(before, clocks(), strict=True))
+    await peers.drain()
     return Result(
         machines=machines,
-        lag_s=p99(_measured(lags)) if machines else None,
-        delay_s=p99(_measured(agents.delays)),
-        claim_s=median(claims),
-        claim_p99_s=p99(claims),
-        cpu=node_s / seconds,
-        generator_cpu=own_s / seconds,
-        memory_bytes=after.memory_bytes,
-        memory_bytes_per_task=memory / tasks,
-        disk_bytes_per_task=disk / tasks,
-        relayed=len(peers.lags),
-        entries_per_s=peers.entries / mesh.seconds,
+        entries_per_s=entries / took_s,
+        lag_s=_p99(peers.lags_s),
+        delay_s=_p99(local.delays_s),
+        cpu=node_s / took_s,
+        generator_cpu=own_s / took_s,
+        memory_bytes=rss_bytes(pid),
     )
 
 
-async def _load(
-    agents: Agents, peers: Peers, pid: int, address: tuple[str, int], start_ms: int
-) -> tuple[_Reading, _Reading, list[tuple[float, float]]]:
+@define
+class Plan:
+    """How a trial runs: the time of each step, its sizes (or else a search), and the local jobs."""
+
+    seconds: float
+    machines: Sequence[int] = ()
+    jobs: int = AGENTS
+    on_step: Callable[[Result], object] = lambda _: None
+
+
+async def _steps(
+    node: Node, aged: AgedHome, local: _LocalAgents, plan: Plan
+) -> tuple[list[Result], Peers]:
+    host, _, port = node.ask("status")["listen"][0].rpartition(":")
+    steps: list[Result] = []
     async with trio.open_nursery() as nursery:
-        for agent in range(AGENTS):
-            await nursery.start(agents.run, agent)
-        await agents.build_indexes()
-        await peers.connect(address, nursery)
-        await _wait_until_idle(pid)
-        await trio.sleep(max(0, start_ms - wall_ms()) / 1000)
-        start_s = trio.current_time()
-        agents.start(start_s)
-        nursery.start_soon(peers.play, start_s)
-        await trio.sleep_until(start_s + WARM_UP_S)
-        before = _read(agents.home, pid)
-        await trio.sleep_until(start_s + agents.seconds)
-        after = _read(agents.home, pid)
-        # Whatever is not through after this time is over the limit.
-        await trio.sleep(1.2 * LAG_S_MAX)
-        lags = peers.lags + peers.outstanding()
+        peers = Peers(aged, nursery)
+        await peers.connect((host, int(port)))
+        nursery.start_soon(local.feed)
+        await trio.sleep(_START_S * plan.jobs)
+        for machines in plan.machines or iter(lambda: next_machines(steps, peers.most), None):
+            steps.append(await _step(node.pid, peers, local, machines, plan.seconds))
+            plan.on_step(steps[-1])
         nursery.cancel_scope.cancel()
-    return before, after, lags
+    return sorted(steps, key=_size), peers
 
 
-def main(folder: Path, options: dict[str, Any]) -> None:
-    report_s = max(workload.REPORT_S, version.BEST_EFFORT_S)
-    local_s = workload.REPORT_S if options["sends_all"] or options["uses_sdk"] else report_s
-    mesh = Mesh(folder / "home", seconds=WARM_UP_S + options["seconds"], report_s=report_s)
-    log_bytes = mesh.log_bytes_per_report()
-    for line in sys.stdin:
-        result = measure(mesh, int(line), report_s=local_s, uses_sdk=options["uses_sdk"])
-        print(json.dumps(asdict(evolve(result, log_bytes_per_report=log_bytes))), flush=True)
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]), json.loads(sys.argv[2]))
+def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
+    """Run the steps on a copy of the home in *folder*. Each step adds to the node's history."""
+    node = Node(shutil.copytree(aged.path, folder / "home"), aged.version)
+    with node.running():
+        node.wait_until_idle()
+        with _LocalAgents.working(node, aged.mode, plan.jobs) as local:
+            steps, peers = trio.run(_steps, node, aged, local, plan)
+        own = sum(node.completed(node=project.id) for project in local.projects)
+        replayed = node.completed() - own - aged.tasks
+    gc.unfreeze()
+    entries_per_task = aged.recording.entries_per_task
+    return Trial(
+        steps=steps,
+        aged_tasks=aged.tasks,
+        entries_per_task=entries_per_task,
+        replayed=(replayed, round(peers.written / entries_per_task)),
+        local=(own, local.due),
+        copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
+    )
