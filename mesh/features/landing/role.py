@@ -23,7 +23,7 @@ from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
 from mesh.features.agents.claim_views import WorkView, work_view
 from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
-from mesh.features.landing.old_bundles import delete_superseded
+from mesh.features.landing.old_bundles import delete_orphans, delete_superseded
 from mesh.features.landing.records import (
     COMMITS,
     commit_in,
@@ -281,6 +281,7 @@ async def advance(context: Context, args: LanderAdvanceArgs) -> Advanced:
     if args["keep"] < len(segments):
         old = Role(context, role.repository, role.branch).superseded_files()
         await delete_superseded(context, old, first=segments[0]["file"])
+    await delete_orphans(context, role.folder)
     return {"advanced": True}
 
 

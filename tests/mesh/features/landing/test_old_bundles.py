@@ -2,6 +2,7 @@
 
 import pytest
 
+from mesh.features.landing import old_bundles
 from tests.mesh.features.files.helpers import advance, attach
 from tests.mesh.features.members import mesh_of
 
@@ -38,3 +39,25 @@ async def test_a_former_landers_bundles_go_after_a_month(tmp_path, monkeypatch):
         assert await states_after_landing(1) == ["available"] * 3
         await ben.do("done", node=waiting)
         assert await states_after_landing(1) == ["deleted", "available", "available"]
+
+
+async def test_a_bundle_that_its_lander_never_published_goes_after_a_day(tmp_path, monkeypatch):
+    async def states_after_landing():
+        anna.node.services.remove(old_bundles._OrphanSearch)
+        await anna.do("lander_advance", **target, onto=TIP, commit=TIP, keep=9)
+        return [file["state"] for file in await anna.do("file_list", node=folder)]
+
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        target = {"repository": REPOSITORY, "branch": "main"}
+        folder = (await anna.do("lander_assume", **target))["folder"]
+        named, _orphan = [
+            await attach(anna, folder, data, role="bundle", pin=True) for data in (b"1", b"2")
+        ]
+        await anna.do("lander_assume", **target, commit=TIP, file=named["id"])
+        await mesh.agree(anna, ben)
+        await attach(ben, folder, b"its chain may be on its way", role="bundle", pin=True)
+        await mesh.agree(anna, ben)
+        assert await states_after_landing() == ["available"] * 3
+        advance(monkeypatch, anna.node, 1.1)
+        assert await states_after_landing() == ["available", "deleted", "available"]
