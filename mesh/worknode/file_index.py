@@ -22,8 +22,8 @@ class FileIndex:
     """An incremental index of all attached files. Any read may raise DamagedRecord."""
 
     store: Store
-    #: Hashes whose records have changed. The reader empties the set.
-    changed: set[bytes] = field(factory=set, repr=False)
+    #: The records that have changed. The reader empties the set.
+    changed: set[WorknodeId] = field(factory=set, repr=False)
     _digests: dict[WorknodeId, bytes] = field(factory=dict, repr=False)
     _by_digest: dict[bytes, set[WorknodeId]] = field(factory=dict, repr=False)
     _stale: set[WorknodeId] = field(init=False, repr=False)
@@ -44,9 +44,9 @@ class FileIndex:
         for _ in range(min(most, len(self._stale))):
             node = self._stale.pop()
             if node in self._digests:
-                self.changed.add(self._drop(node))
+                self._drop(node)
             if (record := file_record(self.store, node)) is not None:
-                self.changed.add(record.digest)
+                self.changed.add(node)
                 if node not in finished:
                     self._digests[node] = record.digest
                     self._by_digest.setdefault(record.digest, set()).add(node)
@@ -54,32 +54,35 @@ class FileIndex:
             self._stale.clear()  # An emptied set keeps its memory until it is cleared.
         return not self._stale
 
-    def _drop(self, node: WorknodeId) -> bytes:
+    def _drop(self, node: WorknodeId) -> None:
         digest = self._digests.pop(node)
         self._by_digest[digest].discard(node)
         if not self._by_digest[digest]:
             del self._by_digest[digest]
-        return digest
 
-    def with_digest(self, digest: bytes) -> list[FileRecord]:
-        """Return the attached files whose content has this hash, by id."""
+    def with_digest(self, digest: bytes) -> Iterator[FileRecord]:
+        """
+        Yield the attached files whose content has this hash, roughly the newest first.
+
+        Stop early where possible: every task may have a log with the same content.
+        """
         # A record that has just come back from disk is in neither index until it is read.
         self.refresh()
-        evicted = self.store.worknodes.finished.linking_to(digest, CONTENT)
-        nodes = sorted({*self._by_digest.get(digest, ()), *evicted})
-        records = (file_record(self.store, node) for node in nodes)
-        return [record for record in records if record is not None and record.digest == digest]
+        resident = set(self._by_digest.get(digest, ()))
+        yield from filter(None, (file_record(self.store, node) for node in resident))
+        for node in reversed(self.store.worknodes.finished.linking_to(digest, CONTENT)):
+            record = None if node in resident else file_record(self.store, node)
+            if record is not None and record.digest == digest:
+                yield record
 
-    def digests(self) -> Iterator[bytes | None]:
+    def candidates(self) -> Iterator[WorknodeId]:
         """
-        Yield the hash of every file, the newest first; None for a step that found no file.
+        Yield the id of every file, the newest first, among those of other evicted items.
 
         The store may change between two steps. A file that changes meanwhile may be left out, but
         is then added to `changed`. Cost: O(evicted items), read from disk.
         """
         self.refresh()
         evicted = self.store.worknodes.finished.newest_first()
-        yield from list(self._by_digest)
-        for node in evicted:
-            record = file_record(self.store, node)
-            yield None if record is None else record.digest
+        yield from list(self._digests)
+        yield from evicted

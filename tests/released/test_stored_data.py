@@ -152,6 +152,9 @@ def test_every_file_is_intact(tmp_path, facts, source):
         saved = tmp_path / file["id"]
         perform(home, "file_get", {"file": file["id"], "to": str(saved)})
         assert hashlib.sha256(saved.read_bytes()).hexdigest() == file["sha256"]
+        if file["role"] == "log":
+            log = {"node": file["task"], "attempt": int(file["meta"]["attempt"]), "after": 0}
+            assert perform(home, "task_log", log)["text"] == saved.read_text()
 
 
 @pytest.mark.parametrize("release", ["0.2.0"])

@@ -7,7 +7,7 @@ import mimetypes
 import os
 import re
 import stat
-from collections.abc import AsyncIterable, AsyncIterator, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -37,6 +37,8 @@ from mesh.worknode.text import id_text
 #: All keys and values of a file's metadata together.
 META_BYTES_MAX: Final = 8 * 1024
 MEDIA_TYPE_DEFAULT: Final = "application/octet-stream"
+#: Among more children than this, an earlier attachment is looked up by its hash.
+_SIBLINGS_READ_MAX: Final = 32
 _MEDIA_TYPE: Final = re.compile(r"[a-z0-9][a-z0-9.+_-]*/[a-z0-9][a-z0-9.+_-]*")
 _ROLE: Final = re.compile(r"[a-z][a-z0-9_-]{0,31}")
 _SUFFIXES: Final = {
@@ -170,7 +172,7 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
     """
     node, storage = context.node, FileStorage.of(context.node)
     async with storage.lock:
-        existing = _find_same(context, new, writer.digest)
+        existing = await _find_same(node, new, writer.digest)
         was_stored = storage.blobs.has(writer.digest)
         await storage.run(writer.commit)
         if existing is None:
@@ -193,11 +195,17 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
     return record
 
 
-def _find_same(context: Context, new: NewFile, digest: bytes) -> FileRecord | None:
-    wanted = (digest, new.name, new.role, new.meta)
-    for record in files_of(context.node.replica.store, new.owner):
-        is_same = (record.digest, record.name, record.role, record.meta) == wanted
-        if is_same and record.is_executable == new.is_executable and is_live(context.node, record):
+async def _find_same(node: Node, new: NewFile, digest: bytes) -> FileRecord | None:
+    store = node.replica.store
+    records: Iterable[FileRecord]
+    if len(store.tree.family(new.owner)) <= _SIBLINGS_READ_MAX:
+        records = files_of(store, new.owner)
+    else:
+        records = (await FileStorage.of(node).index()).with_digest(digest)
+    wanted = (new.owner, digest, new.name, new.role, new.meta)
+    for record in records:
+        is_same = (record.owner, record.digest, record.name, record.role, record.meta) == wanted
+        if is_same and record.is_executable == new.is_executable and is_live(node, record):
             return record
     return None
 

@@ -43,7 +43,7 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
         if await storage.run(storage.blobs.verify, record.digest):
             return
         node.log(Log("warning", "file.corrupted", (("sha256", record.digest.hex()),)))
-        (await storage.index()).changed.add(record.digest)
+        (await storage.index()).changed.add(record.id)
     if not context.is_running:
         raise _unreachable(context, record, "this node is not running", "run `mesh up`")
     give_up_s = trio.current_time() + wait_s
@@ -56,7 +56,7 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
             raise _unreachable(context, record, error.message, hint)
         await trio.sleep(_POLL_S)
     # It may have been deleted meanwhile.
-    (await storage.index()).changed.add(record.digest)
+    (await storage.index()).changed.add(record.id)
     _still_live(context, record)
 
 

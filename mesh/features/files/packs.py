@@ -105,7 +105,7 @@ async def fetch_packs(node: Node, records: Sequence[FileRecord]) -> set[bytes]:
                     data = await _read(node, holder, pack)
                     stored.update(await storage.run(_unpack, storage.blobs, pack, data))
     # They may have been deleted meanwhile.
-    (await storage.index()).changed.update(stored)
+    (await storage.index()).changed.update(record.id for record in records)
     return stored
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -95,8 +96,10 @@ class Replicator:
     _orphaned_s: dict[bytes, float] = field(factory=dict)
     _sweep_due_s: float = 0.0
     #: The rest of the current sweep, and the index that it reads.
-    _unswept: Iterator[bytes | None] = field(factory=lambda: iter(()))
+    _unswept: Iterator[WorknodeId] = field(factory=lambda: iter(()))
     _index: FileIndex | None = None
+    #: The blobs that this sweep has kept for the sake of another record.
+    _kept: set[bytes] = field(factory=set)
 
     async def run(self) -> None:
         """
@@ -122,7 +125,7 @@ class Replicator:
         if trio.current_time() >= self._sweep_due_s:
             periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)
             self._sweep_due_s = trio.current_time() + min(periods * SWEEP_S, DAY_S)
-            self._unswept = index.digests()
+            self._start_sweep(index)
             await self._sweep_disk(periods * VERIFY_BYTES_MAX, slices)
         if any(
             self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
@@ -130,43 +133,63 @@ class Replicator:
             known, self._reliable = self._reliable, {}
             for key in known:
                 self._counts(key)
-            self._unswept = index.digests()
+            self._start_sweep(index)
         while index.store is self.node.replica.store:
-            digest = index.changed.pop() if index.changed else next(self._unswept, b"")
-            if digest == b"":
+            is_sweep = not index.changed
+            item = next(self._unswept, None) if is_sweep else index.changed.pop()
+            if item is None:
                 return
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
-                if digest is not None:
-                    await self._reconcile_digest(digest)
+                if record := file_record(self.node.replica.store, item):
+                    await self._review(record, is_sweep=is_sweep)
             except DamagedRecord:
                 raise
             except MeshError as error:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
             await slices.next()
 
-    async def _reconcile_digest(self, digest: bytes) -> None:
+    def _start_sweep(self, index: FileIndex) -> None:
+        self._unswept, self._kept = index.candidates(), set()
+
+    async def _review(self, record: FileRecord, *, is_sweep: bool) -> None:
+        """Act on one record. Only a removal reads the others that share its blob."""
+        node, blobs, digest = self.node, self.storage.blobs, record.digest
+        self._orphaned_s.pop(digest, None)
+        is_stored, is_kept = blobs.has(digest), is_sweep and digest in self._kept
+        if not is_live(node, record):
+            if (record.author, record.role) == (node.node_key, ROLE_LOG) and may_discard(node):
+                _remove_original(node.home.path, record)
+            if not is_kept and (is_stored or blobs.partial_size(digest)):
+                await self._remove_if_unused(digest)
+        elif node.node_key not in record.holders:
+            self._schedule_copy(record, is_stored=is_stored)
+        elif not is_stored:
+            async with self.storage.lock:
+                if not blobs.has(digest):
+                    await node.submit([self._withdrawal(record)])
+        elif is_sweep and not is_kept and self._is_surplus([record]):
+            await self._remove_if_surplus(digest)
+
+    async def _remove_if_unused(self, digest: bytes) -> None:
+        node, storage = self.node, self.storage
+        async with storage.lock:
+            if any(is_live(node, one) for one in (await storage.index()).with_digest(digest)):
+                self._kept.add(digest)
+            elif may_discard(node):
+                await storage.run(storage.blobs.remove, digest)
+
+    async def _remove_if_surplus(self, digest: bytes) -> None:
         node, storage = self.node, self.storage
         async with storage.lock:
             records = (await storage.index()).with_digest(digest)
-            live = [record for record in records if is_live(node, record)]
-            is_stored = storage.blobs.has(digest)
-            if records:
-                self._orphaned_s.pop(digest, None)
-            has_bytes = is_stored or storage.blobs.partial_size(digest)
-            if records and not live and has_bytes and may_discard(node):
-                await storage.run(_remove_originals, node.home.path, node.node_key, records)
-                await storage.run(storage.blobs.remove, digest)
-            if live and is_stored and self._is_surplus(live):
-                # The confirmations go first: a crash then leaves a cached file, not a false copy.
-                await node.submit([self._withdrawal(record) for record in live])
-                await storage.run(storage.blobs.remove, digest)
+            live = list(islice((one for one in records if is_live(node, one)), ENTRY_FILES_MAX + 1))
+            if not 0 < len(live) <= ENTRY_FILES_MAX or not self._is_surplus(live):
+                self._kept.add(digest)
                 return
-            for record in live:
-                if node.node_key not in record.holders:
-                    self._schedule_copy(record, is_stored=is_stored)
-                elif not is_stored:
-                    await node.submit([self._withdrawal(record)])
+            # The confirmations go first: a crash then leaves a cached file, not a false copy.
+            await node.submit([self._withdrawal(record) for record in live])
+            await storage.run(storage.blobs.remove, digest)
 
     def _withdrawal(self, record: FileRecord) -> RemoveFromSet:
         return RemoveFromSet(record.id, NS_COMMENT, COPIES, self.node.node_key)
@@ -314,10 +337,10 @@ class Replicator:
         await storage.run(storage.blobs.discard_partial, now_ms - ORPHAN_S * 1000)
         for digest, info in sorted(stored.items(), key=lambda item: item[1].verified_ms):
             async with storage.lock:
-                records = (await storage.index()).with_digest(digest)
-                if not records and self._is_abandoned(digest):
+                record = next((await storage.index()).with_digest(digest), None)
+                if record is None and self._is_abandoned(digest):
                     await storage.run(storage.blobs.remove, digest)
-            if records and budget > 0 and _is_suspect(records[0], info, now_ms):
+            if record and budget > 0 and _is_suspect(record, info, now_ms):
                 budget -= info.size
                 if not await storage.run(storage.blobs.verify, digest):
                     self.node.log(Log("warning", "file.corrupted", (("sha256", digest.hex()),)))
@@ -335,16 +358,14 @@ class Replicator:
         return True
 
 
-def _remove_originals(home: Path, own: NodeKey, records: list[FileRecord]) -> None:
-    """Remove the attempt logs that this node attached as *records*, unless they have grown."""
-    for record in records:
-        attempt = record.meta.get("attempt", "")
-        if (record.author, record.role) == (own, ROLE_LOG) and attempt.isdecimal():
-            with suppress(OSError, ValueError):
-                path = attempt_logs.log_path(home, id_text(record.owner), int(attempt))
-                if path.stat().st_size == record.size and not attempt_logs.is_being_written(path):
-                    path.unlink()
-                    path.parent.rmdir()
+def _remove_original(home: Path, record: FileRecord) -> None:
+    """Remove the attempt log that this node attached as *record*, unless it has grown."""
+    with suppress(OSError, ValueError):
+        attempt = int(record.meta.get("attempt", ""))
+        path = attempt_logs.log_path(home, id_text(record.owner), attempt)
+        if path.stat().st_size == record.size and not attempt_logs.is_being_written(path):
+            path.unlink()
+            path.parent.rmdir()
 
 
 def _is_suspect(record: FileRecord, info: BlobInfo, now_ms: int) -> bool:

@@ -138,12 +138,11 @@ class FileStorage:
 
     def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
         """Whether a blob is only cached here, and can be evicted: other nodes keep its replicas."""
-        records = index.with_digest(digest)
-        if not records or not may_discard(self.node):
+        if not any(index.with_digest(digest)) or not may_discard(self.node):
             return False
         return all(
             self.node.node_key not in record.holders and is_kept_elsewhere(self.node, record)
-            for record in records
+            for record in index.with_digest(digest)
             if is_live(self.node, record)
         )
 

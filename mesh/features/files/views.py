@@ -80,7 +80,7 @@ async def find_files(context: Context, reference: str) -> list[FileRecord]:
     node = context.node
     if _HASH.fullmatch(reference):
         index = await FileStorage.of(node).index()
-        records = index.with_digest(bytes.fromhex(reference))
+        records = sorted(index.with_digest(bytes.fromhex(reference)), key=lambda one: one.id)
     else:
         record = file_record(node.replica.store, resolve(node.replica, reference))
         records = [] if record is None else [record]

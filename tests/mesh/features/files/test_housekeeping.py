@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Precondition
+from mesh.features.files import attach as attaching
 from mesh.features.files import replication
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
+from mesh.worknode import files
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
 from tests.mesh.features.files.test_logs import start_attempt
 from tests.mesh.features.files.test_replication import WAIT_S, replicating
@@ -137,3 +139,29 @@ async def test_only_the_surplus_copy_is_dropped_once_the_others_are_steady(tmp_p
             await mesh.agree(*members)
             assert sum(blob(member, file).exists() for member in members) == expected
             await wait_for_copies(mesh.anna, file, expected)
+
+
+@pytest.mark.parametrize("shared", ["content", "item"])
+async def test_a_file_costs_the_same_however_many_are_like_it(tmp_path, monkeypatch, shared):
+    """Silent checks all have one output, and a lander attaches every bundle to one folder."""
+    reads, holders = [], files._holders
+    monkeypatch.setattr(files, "_holders", lambda *args: reads.append(1) or holders(*args))
+    monkeypatch.setattr(attaching, "_SIBLINGS_READ_MAX", 2)
+    async with mesh_of(tmp_path) as mesh:
+        anna, costs = mesh.anna, []
+        replicator = Replicator(anna.node, FileStorage.of(anna.node))
+        folder = await anna.new("folder")
+        for number in range(12):
+            reads.clear()
+            if shared == "content":
+                file = await attach(anna, await anna.new("task"), b"")
+            else:
+                file = await attach(anna, folder, b"%d" % number)
+            await replicator.review()
+            costs.append(len(reads))
+        assert costs[-1] == costs[4]
+        assert (await attach(anna, file["task"], await read(anna, file)))["id"] == file["id"]
+        reads.clear()
+        replicator._sweep_due_s = 0
+        await replicator.review()
+        assert len(reads) <= 2 * 12
