@@ -12,7 +12,7 @@ from collections.abc import Sequence
 import click
 
 from mesh.core.errors import LocalError, UsageError
-from simulations import command, drill_command
+from simulations import command
 from simulations.report.writing import Measured
 from simulations.run import Plan
 
@@ -55,5 +55,7 @@ def run(arguments: Sequence[str]) -> None:
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["drill"]:
-        drill_command.main(sys.argv[2:])
+        from simulations import drills
+
+        drills.main(sys.argv[2:])
     run(sys.argv[1:])

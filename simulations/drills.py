@@ -4,14 +4,19 @@ Drills: deliberately seeded bugs, each of which the simulator must find.
 A drill patches one place in the product or the simulated driver for the duration of a `with` block;
 the production code contains no hooks for it. It names the simulation to run and the checkers that
 may find the bug first. A checker that misses its drill is ineffective.
+
+`python -m simulations drill` measures the seeds and time needed to find each.
 """
 
 from __future__ import annotations
 
+import sys
+import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from typing import Final
 
+import click
 from attrs import evolve, frozen
 
 from mesh.replica.state.authorize import VALID
@@ -60,6 +65,7 @@ _SLOW_RACE: Final = evolve(
 )
 #: The same, but the helpers need a grant first.
 _DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
+_SEEDS_MAX = 10_000
 
 
 def _attack(kind: str) -> Strike:
@@ -442,3 +448,37 @@ DRILLS: Final[dict[str, Drill]] = {
         ("no idle agents",),
     ),
 }
+
+
+@click.command("drill")
+@click.argument("names", nargs=-1, type=click.Choice(sorted(DRILLS)), metavar="[NAME]...")
+@click.option(
+    "--seed", type=click.IntRange(0, 2**63 - 1), default=0, help="First random seed to try."
+)
+@click.option(
+    "--seeds",
+    type=click.IntRange(1, _SEEDS_MAX),
+    default=200,
+    help="Maximum number of random seeds to try per bug.",
+)
+def main(names: tuple[str, ...], seed: int, seeds: int) -> None:
+    """
+    Test the simulator by injecting known bugs, one at a time (all by default).
+
+    For each bug, print which invariant checker detects it, and with which random seed.
+    """
+    missed = False
+    for name in names or DRILLS:
+        drill, begin_s = DRILLS[name], time.perf_counter()
+        finding = hunt(drill, range(seed, seed + seeds))
+        took = f"{time.perf_counter() - begin_s:.1f} s"
+        print(f"{name}: {drill.about}")
+        if finding is None:
+            missed = True
+            print(f"  NOT FOUND with {seeds} seeds, {took}", flush=True)
+        else:
+            missed = missed or finding.checker not in drill.found_by
+            tried = finding.seed - seed + 1
+            print(f"  found by {finding.checker!r} with seed {finding.seed}: {tried} tried, {took}")
+            print(f"  {finding.what}", flush=True)
+    sys.exit(missed)

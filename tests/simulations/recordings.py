@@ -8,8 +8,8 @@ from mesh.node.recorder import DATABASE, INPUTS, frames
 from mesh.node.recording_codec import digest
 from mesh.storage import Home, SqliteStore
 from simulations.disk import Disk
-from simulations.playback import Playback
 from simulations.world import World
+from tests.simulations.playback import Playback
 
 
 def play_recording(home: Path, record: Path, *, scratch: Path) -> Playback:

@@ -19,13 +19,13 @@ from mesh.worknode.names import title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import from_json
 from mesh.worknode.view import kind_of
-from simulations.automation import AutomationLoad
 from simulations.clock import WALL_MS_START
 from simulations.faults import FAULTS as ALL_FAULTS
 from simulations.host import Host
 from simulations.run import recover
 from simulations.strike import draw_schedule
 from simulations.world import SECOND_US, World
+from tests.simulations.automation import AutomationLoad
 from tests.tiers import tiered
 
 MINUTE_MS = 60_000

@@ -11,9 +11,9 @@ from capability.permit import Voters
 from mesh.consensus.registers import Change, Outcome, Registers, key_of
 from mesh.core.writes import Create, SetRegister
 from mesh.worknode.levels import LEVEL_PREFIX, Level
-from simulations.consensus_fields import FIELD, ConsensusFieldLoad
 from simulations.watch import Violation
 from simulations.world import World
+from tests.simulations.consensus_fields import FIELD, ConsensusFieldLoad
 from tests.simulations.test_exclusive_tasks import inject_faults
 from tests.tiers import Campaign, tiered
 

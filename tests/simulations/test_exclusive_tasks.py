@@ -12,13 +12,13 @@ from capability.ops import NS_SELF
 from capability.permit import Voters
 from mesh.core.writes import Create, SetRegister
 from mesh.worknode.record import VOTERS
-from simulations.exclusive_tasks import ExclusiveTaskLoad
 from simulations.faults import FAULTS as ALL_FAULTS
 from simulations.host import Host
 from simulations.run import recover
 from simulations.strike import draw_schedule
 from simulations.watch import Violation
 from simulations.world import SECOND_US, World
+from tests.simulations.exclusive_tasks import ExclusiveTaskLoad
 from tests.tiers import Campaign
 
 FAULTS = (

@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 
-from simulations.linearizability import NEVER_US, Change, Outcome, linearize
+from tests.simulations.linearizability import NEVER_US, Change, Outcome, linearize
 
 
 def change(began: int, ended: int, *values: str) -> Change:

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from simulations.regressions import REGRESSIONS, Regression
 from simulations.run import simulate
+from tests.simulations.regressions import REGRESSIONS, Regression
 
 pytestmark = pytest.mark.full
 
 ROOT = Path(__file__).parent.parent.parent
 SCRIPT = """
-from simulations.regressions import REGRESSIONS
+from tests.simulations.regressions import REGRESSIONS
 from simulations.run import simulate
 print(simulate(REGRESSIONS[{number}].plan).trace_hash)
 """

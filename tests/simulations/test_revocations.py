@@ -9,10 +9,10 @@ import pytest
 from attrs import evolve
 
 from simulations.command import format_result
-from simulations.revocations import Revocations
 from simulations.run import Plan, Result, simulate
 from simulations.scenarios import plan_of
 from simulations.world import World
+from tests.simulations.revocations import Revocations
 
 #: Random seeds per test run.
 FRESH = 3

@@ -23,7 +23,6 @@ from crdt.encoded import decoded
 from crdt.hlc import pack
 from mesh.core.writes import AddToSet, Append, Increment, RemoveFromSet, SetMulti, SetRegister
 from mesh.worknode import reading
-from mesh.worknode.deltas import Fields, entry_deltas
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.raw_writer import (
     add,
@@ -37,6 +36,7 @@ from tests.mesh.replica.raw_writer import (
     root_writer,
 )
 from tests.mesh.replica.world import TODAY_MS, new_mesh, node_of
+from tests.mesh.worknode.deltas import Fields, entry_deltas
 
 # True and 1 are equal in Python but are different values to a replica.
 VALUES = (None, 1, True, "a")

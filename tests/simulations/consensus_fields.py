@@ -21,8 +21,8 @@ from mesh.core.effects import Reply
 from mesh.core.errors import Unknown
 from mesh.core.inputs import DecideValue, Stands
 from mesh.worknode.levels import latest_decision, latest_index, level_of, publish_writes
-from simulations.linearizability import NEVER_US, Change, linearize
 from simulations.watch import Violation, Watcher
+from tests.simulations.linearizability import NEVER_US, Change, linearize
 
 if TYPE_CHECKING:
     from simulations.host import Host
