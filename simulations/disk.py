@@ -1,5 +1,5 @@
 """
-A host's disk: an in-memory log with a database's guarantees, and its faults.
+A host's file store, and its disk: an in-memory log with a database's guarantees and faults.
 
 A commit takes time and is atomic: after a crash during one, all or none of it is present.
 Acknowledged commits are kept unless the disk is replaced with an older copy.
@@ -7,13 +7,16 @@ Acknowledged commits are kept unless the disk is replaced with an older copy.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
 from random import Random
 from typing import Final, Protocol
 
 from attrs import define, field
 
+from mesh.core.effects import FileJob, ReadRange, StoreRange
 from mesh.core.errors import StorageError
+from mesh.core.inputs import RangeRead, RangeStored
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, Record
 from mesh.storage.memory import MemoryStore
@@ -24,6 +27,8 @@ COMMIT_US: Final = 360
 #: The extra time per entry in a transaction, in µs. Source: the same measurement, 70,000 entries
 #: per second.
 ENTRY_US: Final = 14
+#: The estimated duration of one read or write of a file range, in µs.
+JOB_US: Final = 500
 
 
 class Store(LogReader, Protocol):
@@ -106,3 +111,33 @@ class Disk:
         """
         assert isinstance(self.store, MemoryStore)
         return Disk(self.store.copy())
+
+
+@define(eq=False)
+class Blobs:
+    """A host's complete and partial files, in memory, by hash, which is also their subject here."""
+
+    complete: dict[bytes, bytes] = field(factory=dict)
+    partial: dict[bytes, bytes] = field(factory=dict)
+
+    def run(self, job: FileJob, *, is_full: bool = False) -> RangeRead | RangeStored:
+        if isinstance(job, ReadRange):
+            content = self.complete.get(job.subject)
+            if content is None:
+                return RangeRead(job.job, None, b"")
+            return RangeRead(job.job, len(content), content[job.offset : job.offset + job.length])
+        return RangeStored(job.job, 0, error="the disk is full") if is_full else self._store(job)
+
+    def _store(self, job: StoreRange) -> RangeStored:
+        if job.digest in self.complete:
+            return RangeStored(job.job, job.size, is_complete=True)
+        content = self.partial.pop(job.digest, b"")
+        if len(content) == job.offset:
+            content += job.data
+        if len(content) < job.size:
+            self.partial[job.digest] = content
+            return RangeStored(job.job, len(content))
+        if hashlib.sha256(content).digest() != job.digest:
+            return RangeStored(job.job, len(content), is_corrupt=True)
+        self.complete[job.digest] = content
+        return RangeStored(job.job, len(content), is_complete=True)

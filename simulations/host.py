@@ -33,9 +33,8 @@ from mesh.core.inputs import Address, Found, Input, Now, Submit, Tick
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import Record
 from mesh.engine.engine import Engine, EngineConfig
-from simulations.blobs import JOB_US, Blobs
 from simulations.clock import HostClock
-from simulations.disk import Disk
+from simulations.disk import JOB_US, Blobs, Disk
 
 if TYPE_CHECKING:
     from simulations.byzantine import Attacker

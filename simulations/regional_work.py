@@ -22,7 +22,7 @@ from crdt.cells import dot_entry
 from mesh.core.inputs import SOFT, Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.swarm.offers import Offers, is_holder_unresponsive
-from mesh.swarm.waiting import IdleAgents
+from mesh.swarm.regions import IdleAgents
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS

@@ -14,7 +14,7 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from attrs import evolve, field, frozen
+from attrs import define, evolve, field, frozen
 
 from crdt.hlc import milliseconds
 from mesh.core.limits import BEAT_MS, SKEW_MS_MAX
@@ -22,17 +22,16 @@ from simulations.checkers import CHECKERS
 from simulations.checkers.bounds import Bounds
 from simulations.clock import WALL_MS_START
 from simulations.coverage import Coverage
-from simulations.divergence import Divergence
 from simulations.faults import FAULTS, GROUPS, kinds
 from simulations.latency import MODELS
 from simulations.overlay import CHOSEN, edges_of
 from simulations.regional_work import WorkSharingLoad
-from simulations.strike import Strike, draw_schedule
+from simulations.strike import SECOND_US, Strike, draw_schedule
 from simulations.strike_syntax import StrikeContext, parse_strikes
 from simulations.task_outcomes import task_outcomes
 from simulations.watch import Violation
 from simulations.workload import Load, Workload
-from simulations.world import ALL_PAIRS_MAX, SECOND_US, Livelock, World
+from simulations.world import ALL_PAIRS_MAX, Livelock, World
 
 if TYPE_CHECKING:
     from simulations.watch import Watcher
@@ -50,6 +49,46 @@ AHEAD_S_MAX: Final = 12 * 3600.0
 #: How much of that wait is simulated message by message; the rest is skipped.
 AWAKE_S_MAX: Final = 120.0
 _TITLE_KINDS_MAX: Final = 4
+#: The interval between comparisons. Entries in flight at that moment count as divergence.
+INTERVAL_S: Final = 1
+
+
+@define(eq=False)
+class Divergence:
+    """Measures how long the running honest hosts store different entries."""
+
+    world: World
+    #: The total and the longest continuous divergence, in virtual seconds.
+    total_s: int = 0
+    longest_s: int = 0
+    began_s: float | None = None
+    ended_s: float | None = None
+    _current_s: int = 0
+
+    def begin(self) -> None:
+        """Compare the hosts' logs once per second, until `end`."""
+        self.began_s = self.world.now_s
+        self._schedule()
+
+    def end(self) -> None:
+        """Stop comparing, and record the time."""
+        self.ended_s = self.world.now_s
+
+    def _schedule(self) -> None:
+        self.world.after(INTERVAL_S * SECOND_US, self._sample)
+
+    def _sample(self) -> None:
+        if self.ended_s is not None:
+            return
+        # Log hashes are cheaper than state hashes, and the `agreement` checker ties the two.
+        up = (host.running.replica.port for host in self.world.honest if host.is_up)
+        if len({port.roots() for port in up}) > 1:
+            self._current_s += INTERVAL_S
+            self.total_s += INTERVAL_S
+            self.longest_s = max(self.longest_s, self._current_s)
+        else:
+            self._current_s = 0
+        self._schedule()
 
 
 @frozen

@@ -12,10 +12,12 @@ code and the seed: it uses no wall clock, global randomness or hash order.
 
 from __future__ import annotations
 
+import hashlib
 import heapq
 import itertools
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
+from struct import Struct
 from typing import Any, Final
 
 from attrs import define, evolve, field
@@ -24,7 +26,7 @@ from capability.bodies import MEMBER
 from capability.keys import SeedSigner
 from capability.ticket import Ticket
 from mesh.core.effects import Reply
-from mesh.core.inputs import EVENTUAL, Input, Submit
+from mesh.core.inputs import EVENTUAL, Input, Received, Submit
 from mesh.core.writes import Write
 from mesh.storage.memory import MemoryStore
 from simulations import homes
@@ -37,7 +39,6 @@ from simulations.latency import MODELS, Latency
 from simulations.network import Network
 from simulations.overlay import full, sparse
 from simulations.strike import Strike
-from simulations.trace import Trace
 from simulations.watch import Watch, Watcher
 
 #: Actions at one instant. More indicate a livelock, since in reality each takes some time.
@@ -51,6 +52,42 @@ SECOND_US: Final = 1_000_000
 
 Action = Callable[..., None]
 Groups = Collection[int]
+_PREFIX: Final = Struct("<QIH")
+
+
+@define
+class Trace:
+    """
+    A running hash of all hosts' inputs, which shows if two runs were identical.
+
+    Runs with equal hashes behaved identically, because an engine is a function of its inputs, which
+    include the exact bytes that peers sent.
+    """
+
+    inputs: int = 0
+    _hash: hashlib.blake2b = field(factory=lambda: hashlib.blake2b(digest_size=16))
+
+    def note(self, at_us: int, host: int, inputs: Sequence[Input]) -> None:
+        """Hash one batch of a host."""
+        update = self._hash.update
+        self.inputs += len(inputs)
+        for item in inputs:
+            if type(item) is Received:
+                update(_PREFIX.pack(at_us, item.link, host))
+                update(item.data)
+            else:
+                update(_PREFIX.pack(at_us, 0, host))
+                # Inputs are frozen values of bytes, numbers and text, so their repr is complete.
+                update(repr(item).encode())
+
+    def event(self, at_us: int, host: int, what: str) -> None:
+        """Add an event that affected a host from outside its engine to the run's hash."""
+        self._hash.update(_PREFIX.pack(at_us, 1, host))
+        self._hash.update(what.encode())
+
+    def hexdigest(self) -> str:
+        """The hash so far, 32 hex digits."""
+        return self._hash.hexdigest()
 
 
 class Livelock(Exception):

@@ -8,8 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
-from cli.client.branch import current_branch
-from cli.client.link import explain_stale_link, linked_project
+from cli.client.repository import current_branch, explain_stale_link, linked_project
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError

@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.client.branch import current_branch
+from cli.client.repository import current_branch
 from cli.client.session import find_session
 from cli.client.session_records import session_in
 from mesh.api.socket import client

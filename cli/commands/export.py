@@ -1,16 +1,20 @@
-"""`mesh export`: stream the tree to standard output."""
+"""`mesh export` and `mesh sql`, which can both write out the whole tree."""
 
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any, Final
 
 from cli.app import App, printable
+from cli.output.query import sql as render
 from cli.parsing.from_spec import handwritten
 from mesh.operations.spec import Operation
 
 #: Exporting 100,000 items takes about a minute.
 EXPORT_S_MAX: Final = 3_600.0
+#: Copying a large tree takes a while.
+SQL_S_MAX: Final = 600.0
 
 
 @handwritten("export")
@@ -28,4 +32,14 @@ def export(app: App, operation: Operation, args: dict[str, Any]) -> int:
         app.raw(printable(part["text"]) if is_terminal else part["text"])
 
     app.call(operation.name, args, timeout_s=EXPORT_S_MAX, on_item=write)
+    return 0
+
+
+@handwritten("sql")
+def sql(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    if "save" in args:
+        # The node's working directory differs from the caller's.
+        args["save"] = str(Path(args["save"]).expanduser().absolute())
+    data = app.call(operation.name, args, timeout_s=SQL_S_MAX)
+    app.done(data, render(data))
     return 0

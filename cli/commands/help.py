@@ -2,13 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Final
+
 import click
 
-from cli import exit_codes
 from cli.app import App
 from cli.group import COMMANDS, write_commands
 from cli.parsing.options import command
 from mesh.core.errors import NotFound, UsageError
+
+MEANINGS: Final[Mapping[int, str]] = {
+    0: "success, including an empty result",
+    1: "error: a failure that no other code describes",
+    2: "usage: the command or an argument is invalid, or a name is ambiguous",
+    3: "not found: no item, peer or mesh has that name",
+    4: "conflict: it already exists, is in use, or another caller was first",
+    5: "precondition: the current state of the node, item or ticket does not allow it",
+    6: "denied: permission is missing",
+    7: "unavailable or timed out; try again",
+}
 
 
 @command("help")
@@ -26,7 +39,7 @@ def help_(context: click.Context, app: App, topic: str | None, *, show_all: bool
         app.done({"help": listing}, listing)
         return
     if topic == "exit-codes":
-        data = {str(code): meaning for code, meaning in exit_codes.MEANINGS.items()}
+        data = {str(code): meaning for code, meaning in MEANINGS.items()}
         app.done(data, "\n".join(f"{code}  {text}" for code, text in data.items()))
         return
     parent = context.parent

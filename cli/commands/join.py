@@ -18,8 +18,8 @@ import click
 
 from cli import interrupts
 from cli.app import App, format_error
+from cli.commands.cluster import TICKET_NOTE
 from cli.commands.init import host_name
-from cli.commands.invite_sync import TICKET_NOTE
 from cli.commands.up_down import options_of, run_in_foreground, running_options
 from cli.output import reach
 from cli.output.cluster import join_progress

@@ -10,11 +10,10 @@ import click
 from attrs import evolve
 
 from cli.app import App
-from cli.client.link import LINK_FILE, explain_stale_link, linked_project
+from cli.client.repository import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
-from cli.worker.appointment import appoint_lander
 from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
@@ -34,7 +33,7 @@ from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.publishing import Publisher
-from mesh.worker.git.remote import with_general_code
+from mesh.worker.git.remote import VIA_MESH, with_general_code
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.role import RoleHolder
 from mesh.worker.git.settings import GitSettings
@@ -98,7 +97,7 @@ def land(
     forge = take_forge_settings(options, take_over=take_over)
     settings, repository = GitSettings(**options), Repository.open(Path.cwd())
     if appoint is not None:
-        return appoint_lander(app, settings, repository, appoint)
+        return _appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
     sandbox.start(connection)
     if app.is_json:
@@ -246,4 +245,21 @@ def link(app: App, *, item: str | None, remove: bool) -> int:
         path.parent.mkdir(exist_ok=True)
         path.write_text(f"{project['id']}\n")
     app.done(project, f"✓ {repository.top} is {output.link(project)}")
+    return 0
+
+
+def _appoint_lander(app: App, settings: GitSettings, repository: Repository, who: str) -> int:
+    branch = settings.branch or ""
+    if settings.via != VIA_MESH:
+        raise UsageError(
+            "--appoint needs --via mesh", hint="with a git server, the server decides who may push"
+        )
+    if not repository.is_branch_name(branch):
+        raise UsageError(
+            f"{branch!r:.80} is not a valid branch name", hint="use a git branch name, such as main"
+        )
+    arguments = {"repository": repository.full_identity(), "branch": branch, "who": who}
+    data = app.call("lander_appoint", arguments, is_write=True)
+    command = f"mesh land {branch} --via mesh{' --take-over' if data['needs_take_over'] else ''}"
+    app.done(data, f"✓ {data['name']} may become the lander of {branch}; run there: {command}")
     return 0

@@ -13,7 +13,7 @@ from typing import Final
 import click
 
 from cli.app import App
-from cli.client.link import linked_project
+from cli.client.repository import linked_project
 from cli.commands.work import stop_signals
 from cli.parsing.options import command
 from cli.worker.sandbox_options import wrap_option

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -15,8 +16,8 @@ from typing import Any, Final
 import click
 
 from cli.app import App
-from cli.commands.service_definition import define_service, files_for, missing_logins, named
-from cli.commands.work import stop_signals
+from cli.commands.landing import land
+from cli.commands.work import stop_signals, work
 from cli.daemon.service_files import Service, mesh_command, service_of
 from cli.daemon.worker_service import (
     FAILED,
@@ -28,7 +29,7 @@ from cli.daemon.worker_service import (
 )
 from cli.output.diagnostics import LOCAL_NETWORK_REMEDY
 from cli.parsing.options import command, global_options
-from mesh.core.errors import LocalError, NotFound, Precondition, Unavailable, UsageError
+from mesh.core.errors import Conflict, LocalError, NotFound, Precondition, Unavailable, UsageError
 from mesh.storage.home import Home
 
 #: How long a node may take to load its log before the service counts as started.
@@ -37,6 +38,69 @@ MANAGER_S_MAX: Final = 600.0
 START_S_MAX: Final = 45.0
 _NO_MANAGER_HINT: Final = "instead, configure your service manager to run `mesh up --foreground`"
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
+#: A service manager gives no useful value for these, and they hold no secret.
+_KEPT: Final = ("PATH", "LANG", "LC_ALL")
+#: Options that make no sense in a command that is started again and again.
+_ONE_OFF: Final = ("--until-empty", "--dry-run", "--take-over", "--home")
+_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
+_LOGIN: Final = re.compile(
+    r"(ANTHROPIC|CLAUDE_CODE|OPENAI|CODEX|GEMINI|GH|GITHUB|GITEA|FORGEJO)_\w*(KEY|TOKEN)"
+)
+
+
+def _define_service(words: Sequence[str], variables: Sequence[str]) -> Definition:
+    """Validate the command *words*, and save the *variables* of this environment with it."""
+    name, *rest = words
+    command = {"work": work, "land": land}.get(name)
+    if command is None:
+        raise UsageError(
+            f"a service can run `work` or `land`, not {name!r:.60}",
+            hint="for example: mesh service install work --agent claude --land main",
+        )
+    options = rest[: rest.index("--")] if "--" in rest else rest
+    for option in set(_ONE_OFF).intersection(word.partition("=")[0] for word in options):
+        raise UsageError(
+            f"a service cannot run `mesh {name}` with {option}",
+            hint=f"put {option} before `service`" if option == "--home" else f"leave out {option}",
+        )
+    command.make_context(name, list(rest), click.get_current_context()).close()
+    for variable in variables:
+        if variable not in os.environ:
+            raise UsageError(
+                f"the variable {variable.partition('=')[0]!r:.60} is not set, or --env has a value",
+                hint="export the variable, and pass only its name",
+            )
+    kept = {name: os.environ[name] for name in (*_KEPT, *variables) if name in os.environ}
+    return Definition(
+        str(Path.cwd()), [name, *(["--watch"] if command is land else []), *rest], kept
+    )
+
+
+def _files_for(home: Path, definition: Definition, name: str | None) -> ServiceFiles:
+    """Choose the service's name, by default from its command and folder, as in `work-shop`."""
+    if name is not None:
+        return _named(home, name)
+    folder = re.sub(r"[^A-Za-z0-9_]+", "-", Path(definition.folder).name)[:40]
+    files = ServiceFiles(home, f"{definition.arguments[0]}-{folder}".rstrip("-"))
+    if files.path("json").exists() and (other := files.load().folder) != definition.folder:
+        raise Conflict(
+            f"the service {files.name} already runs in {other}", hint="name this one: --name NAME"
+        )
+    return files
+
+
+def _named(home: Path, name: str) -> ServiceFiles:
+    if not _NAME.fullmatch(name):
+        raise UsageError(
+            f"{name!r:.80} is not a valid name for a service",
+            hint="use up to 64 letters, digits, - and _",
+        )
+    return ServiceFiles(home, name)
+
+
+def _missing_logins(definition: Definition) -> list[str]:
+    """Return the variables of this environment that hold a login, and that the service lacks."""
+    return sorted(set(filter(_LOGIN.fullmatch, os.environ)) - set(definition.environment))
 
 
 def _system_option(function: Callable[..., Any]) -> Any:
@@ -88,8 +152,8 @@ def install(
     """
     home, files = _home(app), None
     if words:
-        definition = define_service(words, variables)
-        files = files_for(home.path, definition, name)
+        definition = _define_service(words, variables)
+        files = _files_for(home.path, definition, name)
     elif name or variables:
         raise UsageError(
             "--name and --env are for a worker or lander",
@@ -160,7 +224,7 @@ def _install_worker(
         )
     data = _worker_data(files, is_system=is_system)
     app.done(data, f"✓ {_worker_line(data)}\n  {unit.path}")
-    if missing := missing_logins(definition):
+    if missing := _missing_logins(definition):
         app.note(f"the service lacks {', '.join(missing)}; if it needs one, repeat this with --env")
     if not any(service_of(files.home, is_system=s).path.exists() for s in (False, True)):
         app.note("to start the node at boot too: mesh down, then mesh service install")
@@ -179,7 +243,7 @@ def run(app: App, *, name: str) -> None:
     """Keep the worker or lander NAME running. Its service file calls this."""
     stopping, mesh = threading.Event(), mesh_command()
     with stop_signals(stopping):
-        Supervisor(named(app.home.path, name), mesh, stopping).run()
+        Supervisor(_named(app.home.path, name), mesh, stopping).run()
     if not stopping.is_set():
         # launchd may put off restarting a job that has exited.
         os.execv(mesh[0], [*mesh, "--home", str(app.home.path), "service", "run", name])  # noqa: S606
@@ -196,7 +260,7 @@ def status(app: App, *, system: bool, name: str | None) -> int:
     """
     home = _home(app).path
     if name is not None:
-        data = _worker_data(named(home, name), is_system=system)
+        data = _worker_data(_named(home, name), is_system=system)
         code = int(data["state"] != RUNNING)
         app.done(data, _worker_line(data), code=code)
         return code
@@ -246,7 +310,7 @@ def remove(app: App, *, system: bool, name: str | None) -> None:
     With NAME, remove that worker or lander instead. Its running tasks are released.
     """
     home = _home(app).path
-    files = None if name is None else named(home, name)
+    files = None if name is None else _named(home, name)
     unit = service_of(home, is_system=system, worker=name)
     if not unit.path.exists():
         raise NotFound(

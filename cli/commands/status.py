@@ -1,4 +1,4 @@
-"""`mesh status` and `mesh agents`, with `--watch`."""
+"""`mesh status` and `mesh agents`, with `--watch`, and `mesh health`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,12 @@ import click
 from cli.app import App
 from cli.output import status as screen
 from cli.output import tasks
+from cli.output.monitoring import health as shown
+from cli.parsing.from_spec import handwritten
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType
 from cli.repeating import INTERVAL_S_MIN, call_running, repeat
+from mesh.operations.spec import Operation
 
 _WATCH = click.option("--watch", is_flag=True, help="Refresh until interrupted.")
 _INTERVAL = click.option(
@@ -59,3 +62,12 @@ def _agents(found: list[dict[str, Any]], backlog: dict[str, int]) -> tuple[Any, 
     if backlog["stuck"]:
         lines += ["", "stuck tasks need a person: mesh ready --explain"]
     return found, "\n".join(lines)
+
+
+@handwritten("health")
+def health(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Run the node's health checks and print the results; exit with 1 if a critical one fails."""
+    checks = app.call(operation.name, args)
+    code = int(any(check["critical"] and not check["ok"] for check in checks))
+    app.done(checks, shown(checks), code=code)
+    return code

@@ -18,15 +18,14 @@ import click
 from click.core import ParameterSource
 
 from cli.app import App, OutputClosed, discard
-from cli.client.link import explain_stale_link, linked_project
+from cli.client.repository import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
-from cli.worker.naming import worker_name
 from cli.worker.repository_option import RepositoryOption
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options, trust_option
-from cli.worker.start_up import keep_awake_option, start_worker
+from cli.worker.start_up import keep_awake_option, start_worker, worker_name
 from cli.worker.unlanded import note_unlanded
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError

@@ -8,7 +8,9 @@ from typing import Any, Final
 
 import click
 
+from cli.app import App
 from cli.worker.repository_option import RepositoryOption
+from mesh.core import sessions
 from mesh.worker.awake import kept_awake
 from mesh.worker.connection import Connection
 from mesh.worker.git import preflight
@@ -68,3 +70,12 @@ def _stay_awake(
     context = click.get_current_context()
     if context.meta[_KEEP_AWAKE]:
         context.with_resource(kept_awake(has_work, connection.note))
+
+
+def worker_name(app: App) -> str:
+    """Return the name from `--session` or MESH_SESSION; empty if the user has chosen none."""
+    chosen = "" if sessions.is_detected(app.session) else app.session
+    name = sessions.as_worker_name(chosen)
+    if name != chosen:
+        app.note(f"this worker is named {name}, since {chosen!r} does not fit into its jobs' names")
+    return name

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import codecs
+import tomllib
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -14,7 +16,6 @@ from crdt.classes import frozen
 from mesh.api.background import run_with_restart, services
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.api.sdk.saved_settings import SavedSettings
 from mesh.api.sdk.session import Caller, Session, SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
@@ -32,6 +33,18 @@ if TYPE_CHECKING:
     from anyio.abc import TaskGroup
 
     from mesh.node.parts import Parts
+
+#: The settings that the background services read, with their types in the file.
+_TYPES: Final = {
+    "access_log": bool,
+    "alerts": list,
+    "backup_folder": str,
+    "backup_passphrase_file": str,
+    "files_quota_mb": int,
+    "mail_server": str,
+    "programs": list,
+    "spawn_user": str,
+}
 
 
 class Node(plain.Node, Session):
@@ -211,3 +224,38 @@ async def _serving(node: Node) -> AsyncIterator[None]:
             yield
             stop.set()
             await stopped.wait()
+
+
+class SavedSettings:
+    """
+    The current settings of `config.toml` that apply to an embedded node.
+
+    `cli` writes and validates them. While the file is invalid, there are none.
+    """
+
+    def __init__(self, home: Path) -> None:
+        self._path = home / "config.toml"
+        self._last_problem = ""
+
+    def __call__(self) -> dict[str, Any]:
+        try:
+            return self._read()
+        except FileNotFoundError:
+            return {}
+        except (OSError, ValueError) as error:
+            if str(error) != self._last_problem:
+                self._last_problem = str(error)
+                log_warning(f"{self._path} is ignored: {error}; correct it with `mesh config set`")
+            return {}
+
+    def _read(self) -> dict[str, Any]:
+        data = self._path.read_bytes()
+        is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        saved = tomllib.loads(data.decode("utf-16" if is_utf16 else "utf-8-sig"))
+        found = {name: value for name, value in saved.items() if name in _TYPES}
+        for name, value in found.items():
+            if type(value) is not _TYPES[name]:
+                raise ValueError(f"{name} must be of type {_TYPES[name].__name__}")
+            if name.startswith("backup_") and value:
+                found[name] = str(Path(str(value)).expanduser())
+        return found

@@ -11,7 +11,7 @@ EVENT_TYPES: Final = (
     "task.released",
     "task.completed",
     "task.failed",
-    # These are derived from the first two on delivery; see `mesh.features.events.derived`.
+    # These are derived from the first two on delivery; see `mesh.features.events.watch`.
     "task.created",
     "task.progress",
     "task.blocked",

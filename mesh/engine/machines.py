@@ -28,8 +28,7 @@ from mesh.engine.peer_exchange import PeerExchange
 from mesh.engine.wire import encode_message
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Hello
-from mesh.gossip.pinned_links import pin_link
-from mesh.gossip.views import Views
+from mesh.gossip.views import Views, pin_link
 from mesh.replica.bootstrap.backfill import Backfill
 from mesh.replica.bootstrap.sender import BootstrapSender
 from mesh.replica.replica import Replica

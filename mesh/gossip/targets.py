@@ -78,7 +78,7 @@ class Target:
     is_member: bool = False
     #: Other targets are dialled first; see `mesh.gossip.views`.
     is_postponed: bool = False
-    #: Until when a local component needs a link to it; see `mesh.gossip.pinned_links`.
+    #: Until when a local component needs a link to it; see `mesh.gossip.views`.
     pinned_until_ms: int = 0
     #: It is alive, but this node has enough links without it.
     is_spare: bool = False

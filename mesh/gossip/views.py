@@ -30,7 +30,7 @@ from typing import Final
 from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Disconnect, Effect, Send
-from mesh.core.inputs import Now
+from mesh.core.inputs import Now, Tick
 from mesh.core.limits import ADDRESSES_MAX, REDIAL_MS_MAX
 from mesh.core.ports import Peer
 from mesh.gossip.limits import (
@@ -49,12 +49,14 @@ from mesh.gossip.limits import (
 )
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Message, PeerAddresses, Peers
-from mesh.gossip.pinned_links import is_pinned
 from mesh.gossip.targets import Target
 
 #: How long the set of live nodes is cached, in ms. Many dials may need it at once.
 REGIONS_CACHE_MS: Final = 1_000
 NOT_NEEDED: Final = "not needed: there are enough connections"
+#: How long a needed link is kept. An estimate: the next request follows soon, and a voter has room
+#: for `LINKS_MAX`.
+PIN_MS: Final = 5_000
 
 
 @frozen
@@ -429,3 +431,21 @@ def _link_value(
     if not is_needed:
         return 0
     return 3 if counts[info.region] > 1 else 5
+
+
+def pin_link(membership: Membership, node: NodeKey, now: Now) -> list[Effect]:
+    """Keep the link to *node* for a few seconds, dialling it now if it was skipped as unneeded."""
+    target = membership.targets.get(node)
+    if target is None:
+        return []
+    target.pinned_until_ms = now.mono_ms + PIN_MS
+    if not (target.idle and target.is_postponed):
+        return []
+    target.is_postponed, target.next_ms = False, now.mono_ms
+    return membership.handle(Tick(), now)
+
+
+def is_pinned(membership: Membership, node: NodeKey, now: Now) -> bool:
+    """Whether a local component recently asked to keep the connection to peer *node* open."""
+    target = membership.targets.get(node)
+    return target is not None and target.pinned_until_ms > now.mono_ms

@@ -1,7 +1,7 @@
 """
 One authenticated connection: a reader task and a writer task around one channel.
 
-`mesh.node.keepalive` drives its liveness checks. Failures leave a link only as engine inputs:
+`mesh.node.links` drives its liveness checks. Failures leave a link only as engine inputs:
 invalid data, a dead socket or a bug closes this link with a reason and affects no other.
 """
 

@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -21,7 +22,7 @@ from crdt.classes import define, field
 from mesh.channel import Channel, OtherNode, OwnNode
 from mesh.core.effects import Log
 from mesh.core.inputs import Address, DialFailed, LinkClosed, LinkOpened
-from mesh.core.limits import LINKS_MAX
+from mesh.core.limits import HEARTBEAT_MS, LINKS_MAX
 from mesh.engine.status import LINK_NAME_BYTES
 from mesh.node.handshake import (
     HANDSHAKE_MESSAGE_S_MAX,
@@ -30,7 +31,6 @@ from mesh.node.handshake import (
     greet,
     run_handshake,
 )
-from mesh.node.keepalive import Keepalive
 from mesh.node.link import CLOSE_S_MAX, Link, Put
 from mesh.transport.rate_limit import HandshakeRateLimiter
 from mesh.transport.routes import DIAL_ERRORS, DIRECT, TCP_ONLY, Routes
@@ -52,6 +52,39 @@ DIALS_MAX: Final = LINKS_MAX
 #: Maximum concurrent graceful refusals, each of which holds a file descriptor for up to
 #: `CLOSE_S_MAX`. Further connections are dropped without a reason. An estimate.
 REFUSALS_AT_ONCE_MAX: Final = 16
+
+
+@define(eq=False)
+class Keepalive:
+    """
+    One shared timer that pings all peer connections and closes the unresponsive ones.
+
+    They are sent from here rather than from the engine, so that a slow disk does not make peers
+    consider this node dead.
+    """
+
+    links: Mapping[int, Link]
+    _opened: trio.Event = field(factory=trio.Event)
+
+    def opened(self) -> None:
+        """Wake the keepalive timer, so that it includes a newly opened peer connection."""
+        self._opened.set()
+
+    async def run(self) -> None:
+        """Ping peer connections when due and close the unresponsive ones, until cancelled."""
+        while True:
+            self._opened = trio.Event()
+            now_s = trio.current_time()
+            due_s = min(
+                (link.check_liveness(now_s) for link in [*self.links.values()]), default=math.inf
+            )
+            with trio.move_on_at(due_s):
+                await self._opened.wait()
+            now_s = trio.current_time()
+            if now_s - due_s > HEARTBEAT_MS / 1000:
+                # This process was suspended; the peers' data may still be unread in the sockets.
+                for link in self.links.values():
+                    link.received_s = now_s
 
 
 @define(eq=False)

@@ -53,7 +53,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.waiting import IdleAgents
+from mesh.swarm.regions import IdleAgents
 from mesh.transport import tcp
 from mesh.transport.discovery import Request
 from mesh.transport.routes import TCP_ONLY, Routes

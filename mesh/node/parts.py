@@ -38,8 +38,7 @@ from mesh.node.recorder import Recorder
 from mesh.node.replay import ReplayResult, replay_with
 from mesh.node.subscriptions import Subscriptions
 from mesh.node.tunnels import Tunnels, with_relays
-from mesh.observe.limiter import LogLimiter
-from mesh.observe.logs import NodeLog
+from mesh.observe.logs import LogLimiter, NodeLog
 from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.storage import Home, SqliteStore

@@ -1,7 +1,7 @@
 """
 Observability: the node's log, secret masking, and inspection of other processes.
 
-`logs` writes one JSON line per event to a rotating file, and `limiter` keeps a repeated event from
+`logs` writes one JSON line per event to a rotating file, and keeps a repeated event from
 flooding it. Secrets must not reach a log or another member: `masking` removes them from command
 output, and `redaction` from command lines.
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import cache
+from pkgutil import resolve_name
 from typing import Any, Final
 
 from capability.ids import NodeKey, WorknodeId
@@ -12,7 +14,6 @@ from mesh.core.writes import Write
 from mesh.node.node import Node
 from mesh.node.services import Services
 from mesh.operations.attempt_scope import AttemptToken, is_memory
-from mesh.operations.guards import guards
 from mesh.operations.token_scope import is_within, outside_subtree_error
 from mesh.operations.tokens import Token
 from mesh.worknode.text import id_bytes, id_text
@@ -20,6 +21,24 @@ from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 
 #: Warnings of one call. Further ones are dropped.
 WARNINGS_MAX: Final = 20
+_GUARDS: Final[tuple[str, ...]] = (
+    "mesh.operations.token_scope:check",
+    "mesh.features.automation.ownership:check",
+    "mesh.features.policy.transitions:check",
+    "mesh.features.policy.authorship:check",
+)
+
+
+@cache
+def _guards() -> list[Callable[[Context, Sequence[Write]], Awaitable[Sequence[Write]]]]:
+    """
+    Import and return the guards (policy checks on every write), in execution order.
+
+    `Context.submit` passes every batch of writes through all guards. A guard raises to refuse the
+    batch, or returns writes to add to it, such as an audit record. Guards are named by string, like
+    handlers, because features are layered above operations.
+    """
+    return [resolve_name(name) for name in _GUARDS]
 
 
 async def _discard(_: object) -> None:
@@ -85,7 +104,7 @@ class Context:
 
     async def submit(self, writes: Sequence[Write], *, level: str = EVENTUAL) -> None:
         """Commit *writes* as the caller, atomically and durably, unless a policy check refuses."""
-        extra = [write for guard in guards() for write in await guard(self, writes)]
+        extra = [write for guard in _guards() for write in await guard(self, writes)]
         await self.node.submit([*writes, *extra], session=self.session, level=level)
 
     def views(self) -> Views:

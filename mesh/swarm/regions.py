@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from crdt.classes import frozen
+from crdt.classes import define, field, frozen
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beats
 from mesh.swarm.selection import competitors, weight
@@ -31,6 +31,10 @@ COUNTED_MAX: Final = 8
 #: Delay before a helper takes another node's share, in seconds, repeated for each doubling of the
 #: nodes ahead of it. An estimate: one intercontinental hop.
 _PAUSE_S: Final = 0.1
+#: An agent that has not asked for this long is no longer waiting, in ms: three `mesh work` pauses.
+IDLE_TIMEOUT_MS: Final = 15_000
+#: Sessions tracked. Beyond this, the one that asked least recently is evicted. An estimate.
+WAITING_MAX: Final = 4_096
 
 
 @frozen
@@ -166,3 +170,35 @@ def _count_ahead(others: Iterable[NodeKey], task: WorknodeId, share: bytes, limi
             if count >= limit:
                 break
     return count
+
+
+@define
+class IdleAgents:
+    """The agents waiting for a task, with when each started and last asked, in monotonic ms."""
+
+    _sessions: dict[str, tuple[int, int]] = field(factory=dict)
+
+    def found_none(self, session: str, now_ms: int) -> None:
+        """Record that the agent *session* asked for a task and found none."""
+        since_ms, _ = self._sessions.pop(session, (now_ms, now_ms))
+        if len(self._sessions) >= WAITING_MAX:
+            del self._sessions[next(iter(self._sessions))]
+        self._sessions[session] = since_ms, now_ms
+
+    def found(self, session: str) -> None:
+        """Record that the agent *session* has got a task and is no longer waiting."""
+        self._sessions.pop(session, None)
+
+    def count(self, now_ms: int) -> int:
+        """Return the number of agents waiting for a task. Cost: O(expired agents)."""
+        while self._sessions:
+            session = next(iter(self._sessions))
+            if self._sessions[session][1] + IDLE_TIMEOUT_MS > now_ms:
+                break
+            del self._sessions[session]
+        return len(self._sessions)
+
+    def waited_ms(self, session: str, now_ms: int) -> int:
+        """Return how long the agent *session* has been waiting for a task."""
+        self.count(now_ms)
+        return now_ms - self._sessions.get(session, (now_ms, now_ms))[0]

@@ -18,8 +18,9 @@ from typing import TYPE_CHECKING, ClassVar, TypeAlias
 from attrs import define, field
 
 from capability import ops
-from capability.entry import Entry
+from capability.entry import KIND_DATA, Entry
 from capability.ids import WorknodeId
+from capability.ops import Create
 from crdt.cells import MULTI, SET
 from crdt.codec import encode
 from mesh.core.records import DeletePending, PutEntry, PutPending, Record
@@ -27,7 +28,6 @@ from mesh.core.writes import AddToSet, Append, Increment, SetRegister
 from mesh.replica.write.pending import Row, decode_row
 from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
-from simulations.checkers import origins
 from simulations.checkers.acknowledgements import Acknowledgements, Cell, Item
 from simulations.checkers.checker import Checker
 
@@ -267,7 +267,7 @@ class ExactlyOnce(Checker):
         if exists(node):
             return False
         by_host, restored = self._acks.by_host.items(), self._acks.restored
-        origin_parents = origins.parents(host)
+        origin_parents = _origin_parents(host)
         while not exists(node):
             if not any(
                 node in acknowledged.created
@@ -341,3 +341,14 @@ class ExactlyOnce(Checker):
 
 def _cell(write: SetRegister | AddToSet) -> Cell:
     return (write.node, write.ns, write.name)
+
+
+def _origin_parents(host: Host) -> dict[WorknodeId, WorknodeId]:
+    """Map each item to its original parent, by all entries, valid or not. Cost: O(operations)."""
+    found: dict[WorknodeId, WorknodeId] = {}
+    for stored in host.disk.store.entries():
+        if stored.entry.header.kind == KIND_DATA:
+            for op in host.world.decoder.operations(stored.entry):
+                if op is not None and isinstance(op.payload, Create):
+                    found[op.node] = op.payload.parent
+    return found

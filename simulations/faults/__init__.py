@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from simulations.faults import byzantine, clocks, disks, links, members, paths, processes, quality
+from simulations.faults import byzantine, clocks, disks, links, members, paths, processes
 from simulations.strike import Fault
 
 GROUPS: Final[dict[str, dict[str, Fault]]] = {
@@ -22,14 +22,14 @@ GROUPS: Final[dict[str, dict[str, Fault]]] = {
         "region_loss": paths.RegionLoss(),
     },
     "network": {
-        "slow_link": quality.SlowLink(),
-        "heavy_tail": quality.HEAVY_TAIL,
-        "bandwidth": quality.NARROW,
-        "loss": quality.LOSS_RATE,
-        "drop": quality.DROP,
-        "duplicate": quality.DUPLICATE,
-        "reorder": quality.REORDER,
-        "flip": quality.FLIP,
+        "slow_link": links.SlowLink(),
+        "heavy_tail": links.HEAVY_TAIL,
+        "bandwidth": links.NARROW,
+        "loss": links.LOSS_RATE,
+        "drop": links.DROP,
+        "duplicate": links.DUPLICATE,
+        "reorder": links.REORDER,
+        "flip": links.FLIP,
         "truncate": links.Truncate(),
         "reset": links.Reset(),
         "half_open": links.HalfOpen(),

@@ -13,8 +13,8 @@ from typing import Any
 import click
 import pytest
 
-from cli import exit_codes
 from cli.app import App
+from cli.commands.help import MEANINGS
 from cli.group import COMMANDS, mesh
 from mesh.core import errors
 from mesh.core.errors import MeshError
@@ -60,7 +60,7 @@ def test_untrusted_text_cannot_control_the_terminal(shared: Machine) -> None:
 
 def test_the_exit_codes_are_those_of_the_errors() -> None:
     kinds = [e for e in vars(errors).values() if isinstance(e, type) and issubclass(e, MeshError)]
-    assert {kind.exit_code for kind in kinds} | {0} == set(exit_codes.MEANINGS)
+    assert {kind.exit_code for kind in kinds} | {0} == set(MEANINGS)
 
 
 def test_help_names_the_exit_codes(founded: Machine) -> None:

@@ -133,7 +133,7 @@ class ConsensusFieldLoad(Watcher):
             return
         self.history[node].append(change)
 
-    def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
+    def died(self, host: Host, *, survived: bool) -> None:
         """Record the unanswered proposals of a crashed host as having an unknown outcome."""
         for key in [key for key in self._requests if key[0] == host.number]:
             node, change = self._requests.pop(key)

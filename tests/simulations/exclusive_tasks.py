@@ -168,7 +168,7 @@ class ExclusiveTaskLoad(Watcher):
         self.holders[task] = host.number
         self.acquired += 1
 
-    def died(self, host: Host, *, survived: bool) -> None:  # noqa: ARG002 - as declared
+    def died(self, host: Host, *, survived: bool) -> None:
         """Drop the tasks of the host's agent."""
         self.holders = {t: number for t, number in self.holders.items() if number != host.number}
         self._requests = {

@@ -24,7 +24,7 @@ from starlette.types import ASGIApp
 from crdt.classes import frozen
 from mesh.api.calls import GRACE_S, Calls, operation_of, with_status
 from mesh.api.http import openapi
-from mesh.api.http.events import Events
+from mesh.api.http.events import Events, Streamed
 from mesh.api.http.files import FileRoutes
 from mesh.api.http.mcp_http import McpEndpoint
 from mesh.api.http.request import (
@@ -38,7 +38,6 @@ from mesh.api.http.request import (
     with_request_size,
 )
 from mesh.api.http.rest import RestRoutes
-from mesh.api.http.streams import Streamed
 from mesh.api.http.ui import WebUi
 from mesh.core.errors import MeshError, NotFound
 from mesh.operations.envelope import dump, failure, status_of

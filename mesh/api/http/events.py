@@ -1,5 +1,5 @@
 """
-Server-sent events: `GET /v1/events`.
+Streaming responses, and server-sent events: `GET /v1/events`.
 
 Each event's id is its cursor, so a browser resumes automatically after reconnecting. Events that a
 slow reader has not received wait on disk rather than in memory.
@@ -9,12 +9,14 @@ Source: HTML Standard, "Server-sent events", html.spec.whatwg.org/multipage/serv
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterable, Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import trio
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
+from starlette.types import Send
 
 from crdt.classes import frozen
 from mesh.api.calls import Calls, operation_of
@@ -25,11 +27,36 @@ from mesh.api.http.request import (
     token_of,
     with_error_responses,
 )
-from mesh.api.http.streams import Streamed
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.envelope import dump, failure
 
 _TYPE: Final = "text/event-stream"
+
+
+class Streamed(StreamingResponse):
+    """
+    An HTTP response that streams *parts* while the task *run* produces them.
+
+    The task is cancelled when the client disconnects.
+    """
+
+    def __init__(
+        self,
+        parts: AsyncIterable[bytes],
+        run: Callable[[], Awaitable[None]],
+        media_type: str,
+        headers: Mapping[str, str],
+    ) -> None:
+        super().__init__(parts, media_type=media_type, headers=headers)
+        self._run = run
+
+    async def stream_response(self, send: Send) -> None:
+        # Run it outside the iterator: a disconnect abandons the iterator at a `yield`, which would
+        # leave its tasks to the garbage collector.
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._run)
+            await super().stream_response(send)
+            nursery.cancel_scope.cancel()
 
 
 @frozen(eq=False)

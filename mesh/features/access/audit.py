@@ -10,17 +10,19 @@ from typing import Final, TypedDict
 
 import trio
 
+from capability import bodies, ops, permissions
 from capability.data_body import parse_op
 from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.ids import NodeKey
+from capability.limits import NEVER_MS
 from capability.links import AuthorityEntry
 from capability.verdict import Verdict
 from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
-from mesh.features.access.grant_chains import ChainLink, chain_of
 from mesh.features.access.history import describe_change, invalid_reason
+from mesh.features.access.references import WorknodeRef
 from mesh.features.agents.principals import Target, agents_of, nodes_of
 from mesh.features.agents.registry import session_label
 from mesh.operations.args import AuditArgs
@@ -29,6 +31,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
+from mesh.replica.write.grants import revoked_by
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
@@ -40,6 +43,119 @@ _ENTRY: Final = re.compile(r"[0-9a-f]{8,64}")
 SCANNED_MAX: Final = 20_000
 #: Entries to process between checkpoints.
 _CHECKPOINT_ENTRIES: Final = 50
+_KINDS: Final = {bodies.MEMBER: "member", bodies.JOIN: "ticket", bodies.SESSION: "session"}
+_CAVEATS: Final = {
+    bodies.CAVEAT_OPS: "allowed operations",
+    bodies.CAVEAT_FIELDS: "allowed fields",
+    bodies.CAVEAT_SEQ: "maximum log entries",
+    bodies.CAVEAT_DEPTH: "maximum chain length",
+    bodies.CAVEAT_SESSION: "restricted to session",
+    bodies.CAVEAT_CHILD_PERMS: "may delegate only",
+    bodies.CAVEAT_GRANTS: "maximum uses",
+    bodies.CAVEAT_ISSUE_BEFORE: "must be used before",
+}
+_CODES: Final = {code: name[3:].lower() for name, code in vars(ops).items() if name[:3] == "OP_"}
+
+
+class GrantTerms(TypedDict, total=False):
+    """
+    The readable contents of a grant: recipient, permissions, scope and expiry.
+
+    These keys are omitted for a step in a delegation chain that is not a readable grant.
+    """
+
+    to: str
+    to_name: str
+    kind: str
+    allows: list[str]
+    on: list[WorknodeRef]
+    expires_at: str | None
+    caveats: list[str]
+    revoked: list[str]
+
+
+class ChainLink(GrantTerms):
+    """One grant in a chain of delegated permissions, with its issuer and whether it is valid."""
+
+    grant: str
+    at: str
+    by: str
+    by_name: str
+    counts: bool
+    reason: str | None
+
+
+def _chain_of(context: Context, leaf: bytes) -> list[ChainLink]:
+    """
+    Describe the chain of delegations that leads from the mesh's root key to the grant *leaf*.
+
+    Grants that this node has not received are omitted, together with those before them.
+    """
+    acts = context.node.replica.entry_store.ledger.links.acts
+    links = []
+    while leaf and (act := acts.get(leaf)) is not None:
+        links.append(_link(context, act))
+        leaf = act.header.leaf
+    return links[::-1]
+
+
+def _link(context: Context, act: AuthorityEntry) -> ChainLink:
+    replica, label = context.node.replica, context.labels()
+    ledger, grant = replica.entry_store.ledger, act.grant
+    link: ChainLink = {
+        "grant": act.id.hex(),
+        "at": iso(milliseconds(act.header.hlc)),
+        "by": act.header.author.hex(),
+        "by_name": label(act.header.author),
+        "counts": act.counts,
+        "reason": None if act.counts else describe_rejection(act.reason),
+    }
+    if grant is None:
+        return link
+    revocations = [
+        revocation
+        for revocation in ledger.cuts_of(act.id)
+        if revocation.cut and revocation.cut.target == act.id
+    ]
+    return {
+        **link,
+        "to": grant.audience.hex(),
+        # A ticket's key has no name, so show its role instead.
+        "to_name": label(grant.audience) or grant.label,
+        "kind": _KINDS.get(grant.akind, "unknown"),
+        "allows": [name.lower() for name in permissions.names(grant.perms)],
+        "on": [
+            {
+                "id": id_text(scope.id),
+                "short": short_id(replica, scope.id),
+                "title": title_of(replica, scope.id) if replica.store.exists(scope.id) else "",
+            }
+            for scope in grant.scopes
+        ],
+        "expires_at": None if grant.exp_ms >= NEVER_MS else iso(grant.exp_ms),
+        "caveats": [_caveat(key, value) for key, value in grant.caveats],
+        "revoked": [revoked_by(ledger, revocation) for revocation in revocations],
+    }
+
+
+def _caveat(key: int, value: object) -> str:
+    """
+    Describe a caveat on a grant in a few words, for display.
+
+    A caveat that this version does not know makes the grant allow nothing, and is shown as such.
+    """
+    name = _CAVEATS.get(key)
+    if name is None:
+        return f"unknown restriction {key}: this grant allows nothing"
+    if key == bodies.CAVEAT_CHILD_PERMS and isinstance(value, int):
+        return f"{name}: {', '.join(permissions.names(value)).lower()}"
+    if key == bodies.CAVEAT_ISSUE_BEFORE and isinstance(value, int):
+        return f"{name}: {iso(value)}"
+    if key == bodies.CAVEAT_OPS and isinstance(value, tuple):
+        return f"{name}: {', '.join(_CODES.get(code, str(code)) for code in value)}"
+    if isinstance(value, tuple):
+        return f"{name}: {', '.join(map(str, value))}"
+    return f"{name}: {value.hex() if isinstance(value, bytes) else value}"
 
 
 class AuditResult(TypedDict):
@@ -70,7 +186,7 @@ async def audit(context: Context, args: AuditArgs) -> AuditResult:
         "what": kind,
         "name": name,
         "entries": rows,
-        "chains": {leaf: chain_of(context, bytes.fromhex(leaf)) for leaf in leaves},
+        "chains": {leaf: _chain_of(context, bytes.fromhex(leaf)) for leaf in leaves},
         "file": None,
     }
     if target:

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.cells import SET
 from mesh.features.agents.claim_views import current_delivery, result_summary
-from mesh.features.coding_agents.task_memory import decisions_for, fixes_for
-from mesh.features.memory.handlers import RememberedView
+from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, remembered_view
+from mesh.features.memory.index import memory_index
 from mesh.features.policy.plans import plans_over
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.breakdown import Planning, planning_of
@@ -20,10 +22,13 @@ from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import RESULT
+from mesh.worknode.folders import folder_named
+from mesh.worknode.gates import lineage
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.store import STATUS
 from mesh.worknode.text import node_of
 from mesh.worknode.view import kind_of
 
@@ -33,6 +38,14 @@ PREREQUISITES_MAX: Final = 20
 TEXT_CHARACTERS_MAX: Final = 4_000
 _FAILURES_MAX: Final = 5
 _FAILURES: Final = ("failed", "rejected", "returned")
+#: Guesses: what a prompt can carry, and the newest decisions from which they are chosen.
+DECISIONS_MAX: Final = 10
+FIXES_MAX: Final = 5
+_CANDIDATES_MAX: Final = 200
+#: What workers, gates and landers put before a command's output. It would dilute the error's words.
+_LABEL: Final = re.compile(
+    r"^.{0,200}?(?:exit code \d+|exited with [\w ]{1,50}|failed \(\d+\)|timed out):\s"
+)
 
 
 class Parent(WorknodeRef):
@@ -74,8 +87,8 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     """Return the history, the parents and the prerequisites of a task."""
     task_id = resolve(context.node.replica, args["node"])
     history = await history_of(context, task_id)
-    decisions = await decisions_for(context, task_id)
-    fixes = await fixes_for(context, _errors(context.node.replica, task_id, history))
+    decisions = await _decisions_for(context, task_id)
+    fixes = await _fixes_for(context, _errors(context.node.replica, task_id, history))
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
     parents = (ancestor for ancestor in ancestors_of(store, task_id) if ancestor != store.root)
@@ -153,3 +166,37 @@ def _text(replica: Replica, worknode_id: WorknodeId, name: str) -> str | None:
     if not isinstance(text, str):
         return None
     return text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "…"
+
+
+async def _decisions_for(context: Context, task: WorknodeId) -> list[RememberedView]:
+    """
+    Return the accepted decisions of a task's ancestors and of the whole mesh.
+
+    Those made nearest to the task come first, and among them the newest.
+    """
+    memory, replica = await memory_index(context.node), context.node.replica
+    store = replica.store
+    path = [*lineage(store, task), folder_named(store, FOLDER)]
+
+    def applies(decision: WorknodeId) -> bool:
+        return (
+            store.parent(decision) in path
+            and read_fields(replica, decision).register(*STATUS) == "accepted"
+            and context.can_see(decision)
+        )
+
+    def distance(decision: WorknodeId) -> int:
+        related = map(node_of, read_fields(replica, decision).members(NS_PLAIN, "related", SET))
+        places = {at for item in (decision, *filter(None, related)) for at in lineage(store, item)}
+        return next(index for index, item in enumerate(path) if item in places)
+
+    nearest = sorted(memory.latest(["decision"], _CANDIDATES_MAX, applies), key=distance)
+    return [remembered_view(context, decision) for decision in nearest[:DECISIONS_MAX]]
+
+
+async def _fixes_for(context: Context, failures: Iterable[str]) -> list[RememberedView]:
+    """Return the recorded fixes for errors like *failures*, in that order."""
+    fixes: dict[str, RememberedView] = {}
+    for error in dict.fromkeys(_LABEL.sub("", text).strip() or text for text in failures):
+        fixes |= {fix["id"]: fix for fix in await known_fixes(context, error)}
+    return list(fixes.values())[:FIXES_MAX]

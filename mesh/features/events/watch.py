@@ -11,12 +11,12 @@ from typing import Final, TypedDict
 import trio
 
 from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_SELF
 from crdt.classes import define
 from crdt.hlc import milliseconds
 from mesh.core.errors import Precondition
 from mesh.core.events import Event
 from mesh.features.agents.registry import session_label
-from mesh.features.events.derived import derived_type
 from mesh.features.events.documents import EventView, StreamNotice
 from mesh.features.events.membranes import filter_outbound, subject_of
 from mesh.node.subscriptions import Reset, Subscription
@@ -25,11 +25,13 @@ from mesh.operations.args import WatchArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.names import ancestors_of, short_id, title_of
+from mesh.worknode.reading import Readable, read_fields
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.redaction import redacted
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import Store
+from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
-from mesh.worknode.view import Views
+from mesh.worknode.view import Views, kind_of
 
 #: The keepalive interval for subscribers that ask for one. An estimate: proxies and phones drop
 #: connections that are idle for a minute.
@@ -190,3 +192,30 @@ def _data(event: Event) -> Json:
     if isinstance(event.data, tuple):
         return [item.hex() if isinstance(item, bytes) else to_json(item) for item in event.data]
     return to_json(event.data)
+
+
+def derived_type(replica: Readable, event: Event) -> str | None:
+    """
+    Return a more specific type for a generic create or update event, or None.
+
+    For example, a `node.created` event for a task gives `task.created`.
+
+    A subscriber receives one only if it asks for it by type, so an unfiltered stream shows each
+    change once. A status is read when the event is delivered, so a subscriber that resumes late
+    misses a state that has since ended.
+    """
+    kind, fields = kind_of(replica.store, event.node), read_fields(replica, event.node)
+    if event.type == "node.created":
+        about = fields.register(NS_SELF, "about") if kind == "alert" else None
+        if isinstance(about, str) and about.startswith("plan "):
+            return "security.violation"
+        if kind in CLAIMABLE:
+            return "task.created"
+        return {"agent": "agent.connected", "decision": "decision.made"}.get(kind)
+    changed = event.data if event.type == "node.updated" and isinstance(event.data, tuple) else ()
+    status = fields.register(*STATUS)
+    if kind == "agent" and "status" in changed:
+        return "agent.disconnected" if status == "disconnected" else "agent.connected"
+    if kind in CLAIMABLE and "status" in changed and status == "blocked":
+        return "task.blocked"
+    return "task.progress" if kind in CLAIMABLE and "progress" in changed else None

@@ -1,4 +1,4 @@
-"""Alert deduplication: one alert per cause, with no repeats while a problem flaps."""
+"""The problems that health checks find, and their alerts: one per cause, even if it flaps."""
 
 from __future__ import annotations
 
@@ -6,10 +6,22 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from crdt.classes import define, field, frozen
-from mesh.features.monitoring.problem import Problem
 
 if TYPE_CHECKING:
     from mesh.features.monitoring.checks import Check
+
+
+@frozen
+class Problem:
+    """
+    A problem that a health check found, and how to fix it.
+
+    `subject` distinguishes several problems found by one check; for example, it names a process.
+    """
+
+    subject: str
+    found: str
+    remedy: str
 
 
 @frozen

@@ -12,8 +12,8 @@ import trio
 from crdt.classes import frozen
 from mesh.core.errors import MeshError, Precondition
 from mesh.features.backup.schedule import OVERDUE_S, newest_age_s
+from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.peer_down import down_peers
-from mesh.features.monitoring.problem import Problem
 from mesh.features.policy.budgets import unknown_cost_warning, warning_of
 from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
@@ -51,7 +51,7 @@ class Check:
         severity: The severity of its alerts.
         after_s: How long a problem must persist before it raises an alert.
         cool_down_s: The minimum time between alerts for the same problem.
-        is_shared: Whether every node finds the same problems; see `shared_channels`.
+        is_shared: Whether every node finds the same problems; see `monitor.is_sender`.
     """
 
     name: str

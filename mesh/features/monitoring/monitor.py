@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 import trio
 
+from capability.ids import NodeKey, digest
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
-from mesh.features.monitoring import shared_channels
-from mesh.features.monitoring.alerts import Alert, Alerts
-from mesh.features.monitoring.channels import deliver
+from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.features.monitoring.alerts import Alert, Alerts, Problem
+from mesh.features.monitoring.channels import MAIL, WEB, deliver
 from mesh.features.monitoring.checks import CHECKS, Check
-from mesh.features.monitoring.departures import prune_peers
-from mesh.features.monitoring.peer_down import alert_writes, resolve_writes, stale_alert_writes
-from mesh.features.monitoring.problem import Problem
+from mesh.features.monitoring.peer_down import (
+    alert_writes,
+    prune_peers,
+    resolve_writes,
+    stale_alert_writes,
+)
 from mesh.features.reporting import paused_workers
 from mesh.node.node import Node
 from mesh.node.polling import poll
@@ -35,6 +39,8 @@ CONCURRENT_ALERTS_MAX: Final = 64
 PUBLISH_S: Final = 5.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
+_CHANNELS_FIELD: Final = "_alert_channels"
+_CHANNEL_DOMAIN: Final = b"worknode-mesh alert channel"
 
 
 @define(eq=False)
@@ -64,7 +70,7 @@ class Monitor:
         # A member that may only read has no profile.
         with suppress(Denied):
             await paused_workers.publish(self.node)
-            await shared_channels.publish(self.node, self.settings().get("alerts", ()))
+            await publish_channels(self.node, self.settings().get("alerts", ()))
 
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
@@ -101,7 +107,7 @@ class Monitor:
         settings, nursery = self.settings(), self._nursery
         assert nursery is not None, "it runs"
         for channel in settings.get("alerts", ()):
-            if alert.check in _SHARED and not shared_channels.is_sender(node, channel):
+            if alert.check in _SHARED and not is_sender(node, channel):
                 continue
             if self._in_flight < CONCURRENT_ALERTS_MAX:
                 server = settings.get("mail_server", "localhost")
@@ -185,3 +191,37 @@ def backup_folder_of(node: Node) -> str:
     """Return the node's backup folder, or "" if it has none or is not monitored."""
     monitor = node.services.find(Monitor)
     return "" if monitor is None else monitor.backup_folder
+
+
+def _channel_digest(node: Node, channel: str) -> str:
+    return digest(_CHANNEL_DOMAIN, node.replica.mesh_id + channel.encode(errors="replace")).hex()[
+        :8
+    ]
+
+
+async def publish_channels(node: Node, channels: Iterable[str]) -> None:
+    """List this node's webhooks and mailboxes in its profile, if they have changed."""
+    await node.settled()
+    names = sorted({_channel_digest(node, one) for one in channels if one.startswith((MAIL, *WEB))})
+    if names != (profile_field(node.replica, node.node_key, _CHANNELS_FIELD) or []):
+        await node.submit(
+            profile_writes(node.replica, _CHANNELS_FIELD, names or None, node_name=node.name)
+        )
+
+
+def is_sender(node: Node, channel: str) -> bool:
+    """
+    Return whether this node is the one to send *channel* an alert that every node raises.
+
+    All nodes find the same cause in their replicas. If several have the same webhook or mailbox,
+    only the responsive one with the lowest key sends to it. Each lists digests of its own in its
+    profile, since an address may be a secret.
+    """
+    name = _channel_digest(node, channel)
+
+    def has_channel(key: NodeKey) -> bool:
+        names = profile_field(node.replica, key, _CHANNELS_FIELD)
+        return isinstance(names, list) and name in names
+
+    others = (key for key in node.beats.alive(node.now()) if key < node.node_key)
+    return not any(map(has_channel, others))

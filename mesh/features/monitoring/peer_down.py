@@ -15,12 +15,13 @@ from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, work
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
 from mesh.core.writes import Create, SetRegister, Write
-from mesh.features.monitoring.departures import departed
-from mesh.features.monitoring.problem import Problem
+from mesh.features.monitoring.alerts import Problem
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
+from mesh.node.polling import poll
 from mesh.replica.replica import Replica
-from mesh.replica.transient import is_ephemeral
+from mesh.replica.transient import forgotten, is_ephemeral
+from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.reading import read_fields
 
@@ -32,6 +33,8 @@ KIND: Final = "alert"
 #: The goodbye reason of a clean shutdown, which raises no alert.
 _SHUTDOWN_REASON: Final = "the node stops"
 _ORDER: Final = b"worknode-mesh alert order"
+#: The interval between passes over the peer list.
+PRUNE_S: Final = 1.0
 
 
 def down_peers(node: Node) -> Iterator[Problem]:
@@ -156,3 +159,38 @@ def alert_writes(replica: Replica, problem: Problem, *, severity: str, nonce: by
         SetRegister(alert, NS_PLAIN, "title", problem.found),
         *(SetRegister(alert, NS_SELF, name, value) for name, value in fields.items()),
     ]
+
+
+def departed(node: Node) -> set[NodeKey]:
+    """
+    Return the disconnected peers that are not expected to come back.
+
+    These are unresponsive short-lived machines (such as CI runners), and peers that were removed
+    everywhere with `mesh forget --everywhere`.
+    """
+    replica, beats, now = node.replica, node.beats, node.now()
+    absent = [view for view in node.known_peers() if view.node and view.state != "connected"]
+    forgotten_ms = forgotten(replica) if absent else {}
+    peers = set()
+    for view in absent:
+        beat, heard_s = beats.last_beat(view.node), beats.last_heard_s(view.node, now)
+        # A peer whose heartbeats still arrive through other nodes merely has no direct link.
+        timeout_s = MISSED_MIN * (beat.beat_ms if beat else beats.beat_ms) / 1000
+        is_unresponsive = view.state == "waiting" and (heard_s is None or heard_s > timeout_s)
+        seen_ms = view.last_seen_ms if heard_s is None else now.wall_ms - 1000 * heard_s
+        if (is_unresponsive and is_ephemeral(replica, view.node)) or forgotten_ms.get(
+            view.node, -1
+        ) > seen_ms:
+            peers.add(view.node)
+    return peers
+
+
+async def prune_peers(node: Node) -> None:
+    """Keep removing peers that will not come back from the peer list, until cancelled."""
+
+    async def step() -> None:
+        await node.settled()
+        for peer in sorted(departed(node)):
+            await node.forget(peer)
+
+    await poll(node, "peers", step, PRUNE_S, starts_now=True)

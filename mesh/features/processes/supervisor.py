@@ -16,9 +16,8 @@ from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import BackPressure, Conflict, MeshError, NotFound, Precondition
 from mesh.features.processes import launch
-from mesh.features.processes.probe import is_healthy
 from mesh.features.processes.record import writes
-from mesh.features.processes.spec import ACTIVE, FOLDER, ProcessSpec, State, remove, write
+from mesh.features.processes.spec import ACTIVE, FOLDER, Health, ProcessSpec, State, remove, write
 from mesh.node.node import Node
 from mesh.observe.processes import Usage, identity, is_running, usage
 
@@ -35,6 +34,10 @@ STABLE_S: Final = 60.0
 FAILED_PROBES_MAX: Final = 3
 #: How long a listing waits for processes that are being started.
 START_WAIT_S_MAX: Final = 5.0
+#: The timeout of one probe.
+PROBE_TIMEOUT_S: Final = 5.0
+_PROBE_HOST: Final = "127.0.0.1"
+_LINE_BYTES_MAX: Final = 4_096
 
 
 @frozen
@@ -249,7 +252,7 @@ class ProcessSupervisor:
             health = spec.health
             if health is not None and trio.current_time() - probed_s >= health.every_s:
                 probed_s = trio.current_time()
-                supervised.is_healthy = await is_healthy(health)
+                supervised.is_healthy = await _is_healthy(health)
                 failed_probes = 0 if supervised.is_healthy else failed_probes + 1
                 if failed_probes >= FAILED_PROBES_MAX:
                     return _Exit(reason=f"it failed {failed_probes} health checks in a row")
@@ -309,3 +312,31 @@ class ProcessSupervisor:
                     self._unpublished.add(name)
                     fields = (("name", name), ("error", error.message))
                     self.node.log(Log("warning", "process.not_told", fields))
+
+
+async def _is_healthy(health: Health) -> bool:
+    """Whether the port accepts a connection and, if a path is set, returns an HTTP success."""
+    with trio.move_on_after(PROBE_TIMEOUT_S):
+        try:
+            async with await trio.open_tcp_stream(_PROBE_HOST, health.port) as stream:
+                return not health.path or await _returns_success(stream, health.path)
+        except (OSError, trio.BrokenResourceError, ValueError):
+            return False
+    return False
+
+
+async def _returns_success(stream: trio.SocketStream, path: str) -> bool:
+    # Only the status line is needed, so avoid importing an HTTP client.
+    await stream.send_all(f"GET {path} HTTP/1.0\r\nHost: {_PROBE_HOST}\r\n\r\n".encode())
+    data = b""
+    while b"\n" not in data and len(data) < _LINE_BYTES_MAX:
+        more = await stream.receive_some(_LINE_BYTES_MAX)
+        if not more:
+            break
+        data += more
+    status_line = data.split(b" ", 2)
+    return (
+        status_line[0].startswith(b"HTTP/")
+        and len(status_line) > 1
+        and 200 <= int(status_line[1]) < 400
+    )

@@ -1,4 +1,4 @@
-"""The `list` and `tree` operations."""
+"""The `list`, `search` and `tree` operations."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from capability.ids import TRASH, WorknodeId
 from crdt.classes import frozen
 from mesh.core.errors import Precondition, UsageError
 from mesh.features.agents.assignment import name_of, ownership_filter
+from mesh.features.index import text as text_index
 from mesh.features.index.items import State, tag
-from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants
-from mesh.features.query.search import search
+from mesh.features.index.service import current_index
+from mesh.features.index.subtrees import EVERYTHING, NOT_INTERNAL, TASKS, Where, descendants, inside
 from mesh.features.query.stage_words import is_stage_word, stage_filter, stages_named
 from mesh.operations.args import ListArgs, SearchArgs, TreeArgs
 from mesh.operations.arguments import any_of
@@ -28,16 +29,15 @@ from mesh.worknode.compose import NEW
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import alternatives, as_choice, choice_of, priority_of, searchable
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.list_line import line_of
 from mesh.worknode.names import safe_name, short_id, title_of
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.predicate import NULL_WORDS, FieldRef, Predicate, quoted, resolve_field
-from mesh.worknode.reading import Readable
+from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import Json, id_bytes, id_text
-from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView
+from mesh.worknode.text import Json, id_bytes, id_text, to_json
+from mesh.worknode.view import LazyView, Views, WorknodeSummary, WorknodeView, kind_of, status_of
 
 #: Views, or lines, to build between checkpoints.
 _CHECKPOINT_VIEWS: Final = 50
@@ -47,6 +47,29 @@ _SORT_SLACK_ROWS: Final = 1_000
 
 _View = TypeVar("_View")
 AnyOf = str | tuple[str, ...] | None
+
+
+@frozen
+class _Line:
+    """The columns that a short listing shows for one item."""
+
+    kind: str
+    title: str
+    status: Json
+    priority: Json
+
+
+def _line_of(replica: Readable, node: WorknodeId, kinds: KindRegistry) -> _Line:
+    """Return an item's kind, title, status and priority. Cost: a fifth of a view."""
+    reader, name = read_fields(replica, node), kind_of(replica.store, node)
+    kind = kinds.get(name)
+    priority = kind.field("priority")
+    return _Line(
+        kind=name,
+        title=title_of(replica, node, reader),
+        status=status_of(reader, kind),
+        priority=None if priority is None else to_json(reader.register(*priority.cell[:2])),
+    )
 
 
 class WorknodeLine(WorknodeSummary):
@@ -335,7 +358,7 @@ def _filter(context: Context, query: Query, parsing: ParseContext) -> ItemFilter
         return {as_choice(choice_of(word, kinds.statuses(name)) or word) for word in statuses}
 
     def matches(item: WorknodeId) -> bool:
-        line = line_of(context.node.replica, item, kinds)
+        line = _line_of(context.node.replica, item, kinds)
         if names and line.kind not in names:
             return False
         if statuses and not (
@@ -472,7 +495,7 @@ async def each_view(
 
 def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
     """Return an item's summary for a listing, which is cheaper to build than its full JSON."""
-    line = line_of(views.replica, worknode_id, views.kinds)
+    line = _line_of(views.replica, worknode_id, views.kinds)
     short = short_id(views.replica, worknode_id)
     return {
         "id": id_text(worknode_id),
@@ -484,3 +507,16 @@ def short_line(views: Views, worknode_id: WorknodeId) -> WorknodeLine:
         "stage": views.stage_of(worknode_id) if views.stage_of else None,
         "path": views.path_of(worknode_id, safe_name(line.title) or short).path,
     }
+
+
+async def search(
+    context: Context, text: str, where: Where, *, under: str | None, archived: bool, astray: bool
+) -> Iterator[WorknodeId]:
+    """Return the items that contain *text* in the selected part of the tree, best match first."""
+    index, replica = await current_index(context.node), context.node.replica
+    if astray:
+        orphans = frozenset(context.node.astray.find())
+        return await text_index.search(index, text, lambda match, _: match in orphans, where)
+    top = TRASH if archived else replica.store.root
+    is_inside = inside(replica.store, resolve(replica, under) if under else top)
+    return await text_index.search(index, text, lambda _, parent: is_inside(parent), where)

@@ -6,18 +6,23 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.features.index.items import State
+from mesh.features.index.service import ready_index
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, TARGET_FAILING
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.incidents import incidents
-from mesh.features.reporting.open_alerts import open_alerts
 from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.delivery import QUESTION
+from mesh.worknode.names import is_archived
+from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import iso
+from mesh.worknode.text import id_bytes, iso
 
 #: Tasks that a cause names; all are counted.
 NAMED_MAX: Final = 20
@@ -29,6 +34,12 @@ _INCIDENTS: Final = {
     "check_failed": "pushed without a lander, and failed the check afterwards",
 }
 _HANDLED: Final = "see mesh diff TASK, and revert it if need be; then: mesh comment TASK TEXT"
+#: The latest alerts that are listed.
+ALERTS_MAX: Final = 50
+_RAISED: Final = f"""
+    SELECT id FROM item WHERE state = {State.OTHER} AND kind = 'alert' AND choice = 'raised'
+    ORDER BY created_hlc DESC LIMIT {ALERTS_MAX}
+"""  # noqa: S608 - constants only
 
 
 class WaitingTask(WorknodeRef):
@@ -75,7 +86,7 @@ async def causes(context: Context, root: WorknodeId, *, is_complete: bool = Fals
     groups.add_all(_unpublished_commits(context))
     groups.add_all(waits.workers)
     if is_complete:
-        groups.add_all(await open_alerts(context, root))
+        groups.add_all(await _open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))
     tasks = node.tasks.open() if is_complete else node.tasks.parked(Stage.LANDING, Stage.REVIEW)
     for task in tasks:
@@ -174,3 +185,21 @@ def headline(cause: Cause) -> str:
     more = f" and {cause['count'] - 3} more" if cause["count"] > 3 else ""
     noun = "task" if cause["count"] == 1 else "tasks"
     return f"{cause['message']} ({noun} {named}{more})" if named else cause["message"]
+
+
+async def _open_alerts(context: Context, root: WorknodeId) -> list[Found]:
+    """Return the raised alerts, except those of questions and of tasks outside *root*."""
+    index, replica = await ready_index(context.node), context.node.replica
+    is_inside, found = inside(replica.store, root), []
+    for (alert,) in index.rows(_RAISED) if index else ():
+        is_question = read_fields(replica, alert).register(NS_PLAIN, QUESTION)
+        if is_question or is_archived(replica.store, alert):
+            continue
+        view = context.view(alert)
+        related = view["fields"].get("related")
+        tasks = [id_bytes(str(one)) for one in related] if isinstance(related, list) else []
+        if not tasks or any(map(is_inside, tasks)):
+            hint = str(view["fields"].get("remedy") or f"see mesh show {view['short']}")
+            wait = new_wait("alert", view["title"], hint, since=view["created"]["at"])
+            found.append(Found(wait, view["id"]))
+    return found

@@ -137,7 +137,7 @@ FAMILY: Final = Family(
         ),
         Operation(
             "logs",
-            "mesh.features.monitoring.logs:logs",
+            "mesh.features.monitoring.handlers:logs",
             (
                 _NAME._replace(help="A process's name, or a task."),
                 Argument(

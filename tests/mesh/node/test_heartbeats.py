@@ -6,8 +6,8 @@ import trio
 
 from mesh.core.inputs import LinkClosed, LinkOpened, Measured, Received
 from mesh.core.limits import KEEPALIVE_TIMEOUT_MS
-from mesh.node.keepalive import Keepalive
 from mesh.node.link import MEASURE_S, PING_INTERVAL_S
+from mesh.node.links import Keepalive
 from tests.mesh.node.test_links import wired
 
 

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.effects import Log
-from mesh.observe.limiter import LogLimiter
-from mesh.observe.logs import NodeLog, RotatingFile, safe
+from mesh.observe.logs import LogLimiter, NodeLog, RotatingFile, safe
 
 
 def lines_of(path: Path) -> list[dict[str, object]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mesh.swarm.waiting import IDLE_TIMEOUT_MS, WAITING_MAX, IdleAgents
+from mesh.swarm.regions import IDLE_TIMEOUT_MS, WAITING_MAX, IdleAgents
 
 
 def test_agent_that_stops_asking_is_no_longer_waiting() -> None:

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 import mesh
-from mesh.api.sdk.saved_settings import SavedSettings
+from mesh.api.embedded import SavedSettings
 from mesh.core.errors import Conflict, Precondition
 from mesh.features.automation import runner
 from mesh.features.files import replication

@@ -17,10 +17,9 @@ from typing import Any
 
 import pytest
 
-from mesh.features.monitoring.alerts import Alerts
+from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.channels import deliver, is_channel
 from mesh.features.monitoring.checks import CHECKS, Check
-from mesh.features.monitoring.problem import Problem
 
 PROBLEM = Problem("", "the disk takes nothing", "free space")
 PAYLOAD = {

@@ -8,7 +8,7 @@ import pytest
 from attrs import evolve
 
 from mesh.core.errors import Denied
-from mesh.features.monitoring import departures, monitor, peer_down
+from mesh.features.monitoring import monitor, peer_down
 from mesh.swarm.heartbeats import Beats
 from tests.mesh.features.members import Member, Members, mesh_of, until
 
@@ -24,7 +24,7 @@ def _short_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
         ("_SHUTDOWN_REASON", "never sent"),
     ):
         monkeypatch.setattr(peer_down, name, value)
-    monkeypatch.setattr(departures, "PRUNE_S", 0.05)
+    monkeypatch.setattr(peer_down, "PRUNE_S", 0.05)
     monkeypatch.setattr(monitor, "CHECKS", ())
 
 
@@ -91,4 +91,4 @@ async def test_an_administrator_makes_all_nodes_forget_a_member(tmp_path: Path) 
         await until(lambda: key in bert.node.hellos())
         await mesh.close("carl")
         await until(lambda: key in bert.node.peers_gone())
-        assert departures.departed(bert.node) == set()
+        assert peer_down.departed(bert.node) == set()

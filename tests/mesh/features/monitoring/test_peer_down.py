@@ -12,8 +12,8 @@ import trio
 from attrs import evolve
 
 from mesh.features.monitoring import monitor, peer_down
+from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.checks import CHECKS
-from mesh.features.monitoring.problem import Problem
 from mesh.gossip.targets import PeerView
 from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join

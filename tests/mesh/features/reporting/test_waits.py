@@ -12,11 +12,10 @@ from cli import overview
 from cli.output import memory, monitoring, query, tree
 from cli.output import tasks as shortcuts
 from cli.worker.unlanded import _lines
-from mesh.features.monitoring import monitor, shared_channels
-from mesh.features.monitoring.alerts import Alerts
+from mesh.features.monitoring import monitor
+from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
-from mesh.features.monitoring.problem import Problem
 from mesh.features.reporting import paused_workers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
@@ -212,13 +211,13 @@ async def test_one_node_sends_to_a_channel_that_several_have(tmp_path: Path) -> 
     shared, own = "https://hooks.example.invalid/secret", "mailto:ben@example.invalid"
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
-        await shared_channels.publish(anna.node, [shared, "console"])
-        await shared_channels.publish(ben.node, [shared, own, "console"])
+        await monitor.publish_channels(anna.node, [shared, "console"])
+        await monitor.publish_channels(ben.node, [shared, own, "console"])
         await mesh.agree(anna, ben)
         nodes = anna.node, ben.node
         await until(
             lambda: all(node.beats.alive(node.now()).keys() - {node.node_key} for node in nodes)
         )
-        assert sum(shared_channels.is_sender(node, shared) for node in nodes) == 1
-        assert all(shared_channels.is_sender(node, "console") for node in nodes)
-        assert shared_channels.is_sender(ben.node, own)
+        assert sum(monitor.is_sender(node, shared) for node in nodes) == 1
+        assert all(monitor.is_sender(node, "console") for node in nodes)
+        assert monitor.is_sender(ben.node, own)

@@ -1,13 +1,21 @@
-"""The current git branch, read from git's files because starting git would slow every command."""
+"""
+The current git branch and the project that is linked to the repository.
+
+Both are read from git's files, because starting git would slow every command.
+"""
 
 from __future__ import annotations
 
 import os
 from typing import Final
 
+from mesh.core.errors import MeshError, NotFound
+
 _HEAD: Final = "ref: refs/heads/"
 #: All work starts from these branches, so they do not identify a task's work.
 _TRUNKS: Final = frozenset({"main", "master", "trunk"})
+#: The file with the project's id, in the git directory that all worktrees share.
+LINK_FILE: Final = "mesh/project"
 
 
 def current_branch() -> str | None:
@@ -40,3 +48,24 @@ def first_line(path: str) -> str:
             return file.readline(4096).strip()
     except (OSError, UnicodeDecodeError):
         return ""
+
+
+def linked_project() -> str | None:
+    """Return the id of the project that `mesh link` has tied to the current git repository."""
+    directory = git_directory()
+    if directory is None:
+        return None
+    common = first_line(f"{directory}/commondir") or "."
+    prefix = common if common.startswith("/") else f"{directory}/{common}"
+    return first_line(f"{prefix}/{LINK_FILE}") or None
+
+
+def explain_stale_link(error: MeshError) -> MeshError:
+    """Return *error*, or a clearer one if the project set by `mesh link` was not found."""
+    project = linked_project() if error.code == NotFound.code else None
+    if project is None or project not in error.message:
+        return error
+    return NotFound(
+        f"this repository is linked to the project {project[:8]}, which this mesh does not have",
+        hint="link another with `mesh link PROJECT`, or run `mesh link --remove`",
+    )

@@ -1,4 +1,4 @@
-"""`mesh invite` and `mesh sync`."""
+"""`mesh invite`, `mesh sync` and `mesh upgrade`."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from cli.app import App
 from cli.output import cluster, reach
+from cli.output.cluster import upgrade as shown
 from cli.output.render import peer_name
 from cli.parsing.from_spec import handwritten
 from mesh.core.errors import Unavailable
@@ -60,3 +61,12 @@ def _not_in_sync(peers: list[dict[str, Any]], timeout_s: float) -> Unavailable:
         f"not in sync with {late} after {timeout_s:g} s; syncing continues in the background",
         hint="wait longer with --timeout SECONDS",
     )
+
+
+@handwritten("upgrade")
+def upgrade(app: App, operation: Operation, args: dict[str, Any]) -> int:
+    """Print the software version of each node in the mesh; exit with 1 if any is incompatible."""
+    found = app.call(operation.name, args)
+    code = int(any(member["problems"] for member in found["members"]))
+    app.done(found, shown(found), code=code)
+    return code
