@@ -57,12 +57,6 @@ def inside(store: Store, root: WorknodeId) -> Callable[[WorknodeId | None], bool
     return is_inside
 
 
-def of_kind(index: Index, kind: str) -> list[WorknodeId]:
-    """Return the ids of all items of the non-task type *kind*, including archived ones."""
-    query = f"SELECT id FROM item WHERE state = {State.OTHER} AND kind = ?"
-    return [node for (node,) in index.rows(query, kind)]
-
-
 def key_ranges(index: Index) -> Iterator[tuple[int, int]]:
     """Divide the index's row keys into page-sized ranges, for `key BETWEEN ? AND ?`."""
     last = index.rows("SELECT max(key) FROM item")[0][0] or 0

@@ -5,24 +5,54 @@ from __future__ import annotations
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import SET
-from mesh.features.index.service import ready_index
-from mesh.features.index.subtrees import of_kind
+from crdt.classes import define, field
+from mesh.node.node import Node
 from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
+from mesh.worknode.store import Store
 from mesh.worknode.text import node_value
 from mesh.worknode.view import kind_of
 
 
+@define(eq=False)
+class _Unresolved:
+    """
+    An incremental index of the escalations that are not over.
+
+    Every attempt's brief lists its task's escalations. The search index would have to be updated
+    and committed for each.
+    """
+
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+    _alerts: set[WorknodeId] = field(factory=set)
+
+    async def alerts(self, node: Node) -> set[WorknodeId]:
+        slices = TimeSlices(node)
+        while True:
+            await node.settled()
+            store = node.replica.store
+            if self._store is not store:
+                self._store, self._changed, self._alerts = store, store.follow_rarely(), set()
+                self._changed.update(store.unfinished())
+            if not self._changed:
+                self._changed.clear()  # An emptied set keeps its memory until it is cleared.
+                return self._alerts
+            item = self._changed.pop()
+            if kind_of(store, item) == KIND and _is_unresolved(node.replica, item):
+                self._alerts.add(item)
+            else:
+                self._alerts.discard(item)
+            await slices.next()
+
+
 async def open_escalations(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
-    """Return the unresolved alerts that ask a person to look at this task. Cost: O(alerts)."""
-    store = context.node.replica.store
-    if index := await ready_index(context.node):
-        candidates = of_kind(index, KIND)
-    else:
-        candidates = [node for node in store.unfinished() if kind_of(store, node) == KIND]
+    """Return the unresolved alerts that ask a person to look at this task. Cost: O(such alerts)."""
+    candidates = await context.services.get(_Unresolved).alerts(context.node)
     replica, about = context.node.replica, node_value(task_id)
     return sorted(
         alert
@@ -34,9 +64,12 @@ async def open_escalations(context: Context, task_id: WorknodeId) -> list[Workno
 
 def is_open_escalation(replica: Readable, alert: WorknodeId) -> bool:
     """Whether *alert* asks for a person's attention and is neither resolved nor archived."""
+    return _is_unresolved(replica, alert) and not is_archived(replica.store, alert)
+
+
+def _is_unresolved(replica: Readable, alert: WorknodeId) -> bool:
     reader = read_fields(replica, alert)
     return (
         reader.register(NS_PLAIN, ESCALATES) is True
         and reader.register(NS_WORK, "status") != "over"
-        and not is_archived(replica.store, alert)
     )

@@ -1,0 +1,21 @@
+"""Every attempt's brief asks for its task's escalations, so that must be cheap."""
+
+from mesh.features.index.service import index_of
+from mesh.features.memory import alerts
+from mesh.operations.context import Context
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.members import mesh_of
+
+
+async def test_finding_escalations_reads_only_changed_items(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        anna, read, kind_of = mesh.anna, [], alerts.kind_of
+        tasks = [await anna.new(f"task {number}") for number in range(10)]
+        context, task = Context(anna.node, is_running=True), id_bytes(tasks[0])
+        assert await alerts.open_escalations(context, task) == []
+        monkeypatch.setattr(alerts, "kind_of", lambda *args: read.append(args[1]) or kind_of(*args))
+        await anna.do("update", node=tasks[1], title="changed")
+        assert await alerts.open_escalations(context, task) == []
+        assert id_bytes(tasks[1]) in read
+        assert task not in read
+        assert not index_of(anna.node).exists
