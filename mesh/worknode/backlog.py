@@ -39,6 +39,7 @@ from mesh.worknode.obstacles import (
     inherited_obstacle,
     own_obstacle,
 )
+from mesh.worknode.record import is_plain_output
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.store import Store
 from mesh.worknode.task import ORDER_BITS, Row, row_of
@@ -594,16 +595,13 @@ class Backlog:
         while self._changed and most > 0:
             most -= 1
             node = self._changed.pop()
+            if node not in self._rows and self._needs_no_row(node):
+                self.store.flag_if_finished(node)
+                continue
             old, new = self._rows.get(node), self._read(node)
             if new is not None and not new.is_open:
                 self.store.flag_if_finished(node)
-            if node in self.store.worknodes.finished:
-                self._evicted.add(node)
-            is_parked = new is not None and new.parked is not None
-            if not is_parked and self.enforcement is not None:
-                self.store.maybe_unapproved.discard(node)
-            elif is_parked and node in self._evicted:
-                self.store.maybe_unapproved.add(node)
+            self._note_eviction(node, is_parked=new is not None and new.parked is not None)
             if old != new:
                 self._relate(node, old, new)
                 again.update(self._affected(node, old, new))
@@ -611,6 +609,20 @@ class Backlog:
         self._drop_evicted()
         self._is_loaded = self._is_loaded or not self._changed
         return not self._changed
+
+    def _note_eviction(self, node: WorknodeId, *, is_parked: bool) -> None:
+        """Have the row of an evicted item dropped again, or kept while it awaits a review."""
+        if node in self.store.worknodes.finished:
+            self._evicted.add(node)
+        if not is_parked and self.enforcement is not None:
+            self.store.maybe_unapproved.discard(node)
+        elif is_parked and node in self._evicted:
+            self.store.maybe_unapproved.add(node)
+
+    def _needs_no_row(self, node: WorknodeId) -> bool:
+        """Return whether an item is a file or result that cannot affect any task."""
+        record = self.store.worknodes.get(node)
+        return record is not None and is_plain_output(record) and not self.store.tree.family(node)
 
     def _drop_evicted(self) -> None:
         """Drop finished tasks that were evicted to disk from the index, unless in review."""

@@ -187,10 +187,10 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     That excludes tasks that limit claims on their subtasks. It also excludes exclusive tasks, whose
     state a late permit can change.
     """
+    if not record.steps:
+        return is_plain_output(record)
     if record.is_exclusive or _AGENTS_MAX in record.cells:
         return False
-    if not record.steps:
-        return _is_plain_output(record)
     if any(item.kind not in CLAIMABLE for item in record.creates.values()):
         return False
     state, status = record.task_state(order), record.cells.get(_STATUS)
@@ -200,15 +200,14 @@ def is_finished(record: Worknode, order: EntryOrder) -> bool:
     return found in CLOSED
 
 
-def _is_plain_output(record: Worknode) -> bool:
+def is_plain_output(record: Worknode) -> bool:
     """Return whether an item is a file or result without a status, dependencies or rules."""
-    kinds = {item.kind for item in record.creates.values()}
-    return (
-        bool(kinds)
-        and kinds <= _OUTPUTS
-        and not has_links(record)
-        and all(key[0] in {NS_PLAIN, NS_COMMENT} for key in record.cells)
-    )
+    if record.steps or not record.creates or _AGENTS_MAX in record.cells:
+        return False
+    for item in record.creates.values():
+        if item.kind not in _OUTPUTS or item.mode == MODE_CONSENSUS:
+            return False
+    return not has_links(record) and {key[0] for key in record.cells} <= {NS_PLAIN, NS_COMMENT}
 
 
 def with_finished_flag(packed: bytes, record: Worknode, order: EntryOrder) -> bytes:

@@ -59,7 +59,8 @@ class RecordCache(Generic[Record]):
         self._loose: dict[WorknodeId, bytes] = {}
         self._paged: dict[WorknodeId, Page] = {}
         self._pages: dict[Page, None] = {}
-        self._recent: dict[WorknodeId, Record] = {}
+        # It has None for an absent record, such as that of a root without settings.
+        self._recent: dict[WorknodeId, Record | None] = {}
 
     def __getitem__(self, node: WorknodeId) -> Record:
         record = self.get(node)
@@ -70,11 +71,9 @@ class RecordCache(Generic[Record]):
     def get(self, node: WorknodeId) -> Record | None:
         """Return an item's record for reading, or None. Changes to the object may be lost."""
         record = self.unpacked(node)
-        if record is None:
+        if record is None and node not in self._recent:
             packed = self.packed(node)
-            if packed is None:
-                return None
-            record = self._open(node, packed)
+            record = None if packed is None else self._open(node, packed)
             if len(self._recent) >= _RECENT_MAX:
                 self._recent.pop(next(iter(self._recent)))
             self._recent[node] = record
@@ -181,6 +180,7 @@ class RecordCache(Generic[Record]):
 
     def restore(self, pages: Iterable[Page]) -> None:
         """Load the pages of a snapshot."""
+        self._recent.clear()
         for page in pages:
             self._pages[page] = None
             self._paged.update(dict.fromkeys(page.nodes, page))

@@ -29,6 +29,7 @@ from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.reading import FieldReader, read_fields
+from mesh.worknode.record import is_plain_output
 from mesh.worknode.redaction import replace_secrets, secrets_of
 from mesh.worknode.schema import Kind
 from mesh.worknode.stage import Stage
@@ -196,7 +197,7 @@ class ItemReader:
             )
             item.words = spaced(title), spaced("\n".join(others)), fingerprint
         self._add_sums(item, node, reader, kind)
-        if (row := row_of(store, node)) is not None:
+        if record and not is_plain_output(record) and (row := row_of(store, node)) is not None:
             item.gates, item.has_dependencies = row.gates, bool(row.needs or row.blocks)
             if row.is_task:
                 self._add_task(item, node, reader, row)

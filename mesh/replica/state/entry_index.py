@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Container, Iterator, MutableSequence
+from collections.abc import Callable, Container, Iterator, MutableSequence, Sequence
 from itertools import groupby
 from struct import iter_unpack
 from typing import Any, Final, Generic, TypeVar
@@ -114,6 +114,12 @@ class Column(Generic[Item]):
         if at > 0:
             return self.fresh[at]
         return self._pick(*self._past.row(n)) if n else self.fresh[0]
+
+    def of(self, rows: range) -> Sequence[Item]:
+        """Return the values of consecutive entries."""
+        start = rows.start - self._past.count
+        older = [self[n] for n in rows[: max(0, 1 - start)]]
+        return [*older, *self.fresh[max(1, start) : max(1, start + len(rows))]]
 
     def __iter__(self) -> Iterator[Item]:
         return map(self.__getitem__, range(len(self)))
@@ -220,7 +226,9 @@ class EntryTable:
         filled: list[tuple[int, bytes]] = []
         while (whole := numbers_of(number := len(contents.full))).start <= self.last:
             rows = range(whole.start, min(whole.stop, self.last + 1))
-            page = TablePage.of([self.ids[n] for n in rows], [*map(self.header_facts, rows)])
+            authors, leaves = self.authors.of(rows), self.leaves.of(rows)
+            numbers = (self.lanes[rows.start : rows.stop], self.seqs.of(rows), self.hlcs.of(rows))
+            page = TablePage.of(self.ids.of(rows), [*zip(authors, *numbers, leaves, strict=True)])
             if rows != whole:
                 return tuple(filled), contents.add(page)
             filled.append((number, contents.add(page)))

@@ -69,7 +69,7 @@ def _evict(entry_store: EntryStore, candidates: Sequence[WorknodeId]) -> None:
             items.append(node)
             latest_hlc = max(latest_hlc, record.updated[0])
             links += [(node, *link) for link in links_of(store, node)]
-            if unmet_gates(store, node) is not None:
+            if record.steps and unmet_gates(store, node) is not None:
                 store.maybe_unapproved.add(node)
     if items:
         store.evict({node: entry_store.hash.remove(node) for node in items}, latest_hlc)

@@ -200,6 +200,7 @@ def test_files_and_results_leave_every_index_in_memory():
     store = harness.node.replica.store
     backlog, index = Backlog(store), FileIndex(store)
     assert backlog.refresh() and index.refresh()
+    assert outputs.isdisjoint(backlog._rows)
     save(harness)
     assert backlog.refresh() and index.refresh()
     assert outputs.isdisjoint([*store.worknodes.resident(), *backlog._rows])
