@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import mimetypes
 import os
 import re
 import stat
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
 
@@ -19,6 +21,7 @@ from capability.limits import MEDIA_BYTES_MAX
 from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.classes import field, frozen
+from crdt.hlc import milliseconds
 from mesh.core.errors import LocalError, NotFound, Precondition, UsageError
 from mesh.core.file_names import NAME_BYTES_MAX
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
@@ -121,20 +124,23 @@ async def upload(context: Context, args: FileUploadArgs) -> FileView:
             "content is not valid base64",
             hint="encode the content as base64, or upload it with POST /v1/files",
         ) from None
+    storage, new = FileStorage.of(context.node), _uploaded(context, args)
+    digest = hashlib.sha256(content).digest()
+    async with storage.reserve(len(content)):
+        commit = partial(storage.blobs.add_all, {digest: content})
+        return file_view(context, await _publish(context, new, digest, len(content), commit))
 
-    async def chunks() -> AsyncIterator[bytes]:
-        yield content
 
-    return await upload_stream(chunks(), len(content), context, args)
+def _uploaded(context: Context, args: FileUploadArgs) -> NewFile:
+    details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
+    return NewFile(resolve(context.node.replica, args["node"]), args["name"], *details)
 
 
 async def upload_stream(
     chunks: AsyncIterable[bytes], size: int, context: Context, args: FileUploadArgs
 ) -> FileView:
     """Attach a stream of *size* bytes as a file. A stream that ends early attaches nothing."""
-    storage, owner = FileStorage.of(context.node), resolve(context.node.replica, args["node"])
-    details = args["role"], args["media_type"], dict(args["meta"]), args["pin"]
-    new = NewFile(owner, args["name"], *details)
+    storage, new = FileStorage.of(context.node), _uploaded(context, args)
     async with open_writer(storage, new.name, size) as writer:
         async for chunk in chunks:
             await storage.run(writer.write, chunk)
@@ -142,7 +148,8 @@ async def upload_stream(
             raise UsageError(
                 f"the upload ended after {writer.size} of {size} bytes", hint="send it again"
             )
-        return file_view(context, await publish(context, new, writer))
+        record = await _publish(context, new, writer.digest, size, writer.commit)
+    return file_view(context, record)
 
 
 async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> FileRecord:
@@ -152,7 +159,7 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
         with await trio.to_thread.run_sync(_open, path) as source:
             while await storage.run(_copy_some, source, writer, size):
                 await context.emit({"name": new.name, "bytes": writer.size, "size": size})
-        return await publish(context, new, writer)
+        return await _publish(context, new, writer.digest, writer.size, writer.commit)
 
 
 @asynccontextmanager
@@ -164,19 +171,21 @@ async def open_writer(storage: FileStorage, name: str, size: int) -> AsyncIterat
             yield writer
 
 
-async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRecord:
+async def _publish(
+    context: Context, new: NewFile, digest: bytes, size: int, commit: Callable[[], None]
+) -> FileRecord:
     """
-    Commit the blob in *writer* and write the replicated record that attaches it to an item.
+    Store a blob by calling *commit*, and write the record that attaches it to an item.
 
     If the same file is already attached to that item, the existing record is returned.
     """
     node, storage = context.node, FileStorage.of(context.node)
     async with storage.lock:
-        existing = await _find_same(node, new, writer.digest)
-        was_stored = storage.blobs.has(writer.digest)
-        await storage.run(writer.commit)
+        existing = await _find_same(node, new, digest)
+        was_stored = storage.blobs.has(digest)
+        await storage.run(commit)
         if existing is None:
-            file_id, writes = record_writes(node, new, writer.digest, writer.size)
+            file_id, writes = record_writes(node, new, digest, size, _backdate_ms(context, new))
         else:
             file_id, writes = existing.id, []
             if new.is_pinned and not existing.is_pinned:
@@ -188,7 +197,7 @@ async def publish(context: Context, new: NewFile, writer: BlobWriter) -> FileRec
                 await context.submit(writes)
         except LocalError:
             if not was_stored:
-                await storage.run(storage.blobs.remove, writer.digest)
+                await storage.run(storage.blobs.remove, digest)
             raise
     record = file_record(node.replica.store, file_id)
     assert record is not None
@@ -210,15 +219,30 @@ async def _find_same(node: Node, new: NewFile, digest: bytes) -> FileRecord | No
     return None
 
 
+def _backdate_ms(context: Context, new: NewFile) -> int | None:
+    """
+    Return the time of the claim for a patch that shares an entry with its delivery.
+
+    Nodes of every version show a patch only if it is older than the delivery.
+    """
+    if (context.outer_operation, new.role) != ("worker_finish", "patch"):
+        return None
+    claim = context.node.replica.store.task_state(new.owner).holder
+    return None if claim is None else milliseconds(claim.hlc)
+
+
 def record_writes(
-    node: Node, new: NewFile, digest: bytes, size: int
+    node: Node, new: NewFile, digest: bytes, size: int, at_ms: int | None = None
 ) -> tuple[WorknodeId, list[Write]]:
     """Return the id and the writes of a new record of a blob that this node stores."""
     nonce = os.urandom(NONCE_BYTES)
     file_id = worknode_id(new.owner, CLASS_OWN, own_key(node.node_key, nonce))
     return file_id, [
         Create(new.owner, files.KIND, nonce=nonce),
-        *(SetRegister(file_id, NS_PLAIN, *item) for item in _fields(new, digest, size).items()),
+        *(
+            SetRegister(file_id, NS_PLAIN, *item, at_ms)
+            for item in _fields(new, digest, size).items()
+        ),
         AddToSet(file_id, NS_COMMENT, files.COPIES, node.node_key),
     ]
 

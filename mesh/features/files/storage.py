@@ -112,7 +112,7 @@ class FileStorage:
             self._reserved -= size
 
     async def _make_room(self, size: int) -> None:
-        quota, free = self.quota(), await self.run(self.blobs.free_bytes)
+        quota, free = self.quota(), self._free_bytes()
         is_within_quota = quota is None or (
             self._offset is not None and self._offset + self._added + size <= quota
         )
@@ -135,6 +135,13 @@ class FileStorage:
                     await self.run(self.blobs.remove, digest)
                     excess -= stored[digest].size
         await self.scan()
+
+    def _free_bytes(self) -> int:
+        # This takes less time than the hand-off to a thread would.
+        try:
+            return self.blobs.free_bytes()
+        except OSError as error:
+            raise storage_error(self.blobs.folder, "access a stored file", error) from error
 
     def _is_cached(self, index: FileIndex, digest: bytes) -> bool:
         """Whether a blob is only cached here, and can be evicted: other nodes keep its replicas."""

@@ -114,9 +114,10 @@ class GitCheckout:
         if self.remote is not None and commit != self.base:
             self._publish(self.remote, commit)
             if report.outcome is Outcome.DONE and files:
-                evidence.attach_patch(
+                uploads = evidence.patch_uploads(
                     repository, self.assignment.client, self._task, change.base, commit
                 )
+                report = evolve(report, records=(*uploads, *report.records))
         notes = "\n".join(branch.notes)
         for note in branch.notes:
             self.assignment.client.echo(f"{self.assignment.task['short']}: {note}")

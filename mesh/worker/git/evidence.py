@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,11 +10,13 @@ from typing import Final
 
 from mesh.core.errors import MeshError
 from mesh.worker.git.repository import Repository
-from mesh.worker.protocols import Client
+from mesh.worker.protocols import Call, Client
 from mesh.worker.shell import ShellResult, mask
 
 #: A longer patch is cut off at the end of a line.
 PATCH_BYTES_MAX: Final = 1024 * 1024
+#: A longer text is attached by its path, in a call and an entry of its own.
+_UPLOAD_BYTES_MAX: Final = 256 * 1024
 #: The same format whatever the user's settings, and without running their diff programs.
 PATCH_OPTIONS: Final = ("diff-tree", "-r", "--patch", "--find-renames", "--no-ext-diff")
 
@@ -27,29 +30,40 @@ def is_shared(repository: Repository) -> bool:
     return repository.git.run("config", "--type=bool", "mesh.shareDiffs").output.strip() != "false"
 
 
-def attach_patch(repository: Repository, client: Client, task: str, base: str, commit: str) -> None:
+def patch_uploads(
+    repository: Repository, client: Client, task: str, base: str, commit: str
+) -> tuple[Call, ...]:
+    """Return the call that attaches a patch, if any. It must be the first call of its entry."""
     if not is_shared(repository):
-        return
+        return ()
     with tempfile.NamedTemporaryFile(dir=repository.state) as file:
         repository.git(*PATCH_OPTIONS, f"--output={file.name}", base, commit)
         patch = file.read(PATCH_BYTES_MAX + 1)
     meta = {"base": base, "commit": commit}
     if len(patch) > PATCH_BYTES_MAX:
         patch, meta["truncated"] = patch[: patch.rfind(b"\n", 0, PATCH_BYTES_MAX) + 1], "yes"
-    _attach(
-        repository, client, task, "change.patch", mask(patch.decode(errors="replace")), meta=meta
-    )
+    text = mask(patch.decode(errors="replace"))
+    return _uploads(repository, client, task, "change.patch", text, meta=meta)
+
+
+def check_uploads(
+    repository: Repository, client: Client, task: str, commit: str, check: ShellResult
+) -> tuple[Call, ...]:
+    """Like `patch_uploads`, for the output of a check."""
+    if not is_shared(repository):
+        return ()
+    meta = {"commit": commit, "command": mask(check.command)[:1_000], "code": str(check.code)}
+    return _uploads(repository, client, task, "check.log", check.output, meta=meta)
 
 
 def attach_check(
     repository: Repository, client: Client, task: str, commit: str, check: ShellResult
 ) -> None:
-    if is_shared(repository):
-        meta = {"commit": commit, "command": mask(check.command)[:1_000], "code": str(check.code)}
-        _attach(repository, client, task, "check.log", check.output, meta=meta)
+    for call in check_uploads(repository, client, task, commit, check):
+        _send(client, call)
 
 
-def _attach(
+def _uploads(
     repository: Repository,
     client: Client,
     task: str,
@@ -57,14 +71,23 @@ def _attach(
     text: str,
     *,
     meta: Mapping[str, str],
-) -> None:
-    role = "patch" if name.endswith(".patch") else "check"
+) -> tuple[Call, ...]:
+    """Return the call that attaches *text*, or attach it now if it is too long for that."""
+    role, content = "patch" if name.endswith(".patch") else "check", text.encode()
     pairs = [list(pair) for pair in meta.items()]
+    file = {"node": task, "name": name, "role": role, "media_type": "text/plain", "meta": pairs}
+    if len(content) <= _UPLOAD_BYTES_MAX:
+        return (Call("file_upload", {**file, "content": base64.b64encode(content).decode()}),)
     with tempfile.TemporaryDirectory(dir=repository.state) as folder:
         path = Path(folder) / name
-        path.write_text(text, encoding="utf-8")
-        arguments = {"files": [str(path)], "role": role, "media_type": "text/plain"}
-        try:
-            client.call_once("attach", {"node": task, **arguments, "meta": pairs})
-        except MeshError as error:
-            client.echo(f"could not attach {name} to {task[:8]}: {error.message}")
+        path.write_bytes(content)
+        _send(client, Call("attach", {**file, "files": [str(path)]}))
+    return ()
+
+
+def _send(client: Client, call: Call) -> None:
+    try:
+        client.call_once(call.operation, call.arguments)
+    except MeshError as error:
+        name, task = call.arguments["name"], call.arguments["node"]
+        client.echo(f"could not attach {name} to {task[:8]}: {error.message}")

@@ -1,5 +1,6 @@
 """Logs share entries, transfers and threads, but each remains a file of its own."""
 
+import base64
 import errno
 import json
 import os
@@ -271,3 +272,23 @@ async def test_a_member_hands_over_its_waiting_logs_when_it_leaves(tmp_path):
         await runner.do("leave", yes=True, timeout=60)
         await mesh.close("ci")
         assert (await mesh.anna.do("task_log", node=task))["text"] == task
+
+
+async def test_a_patch_shares_the_entry_of_its_delivery_and_none_can_follow(tmp_path):
+    def upload(text):
+        content, meta = base64.b64encode(text).decode(), [["commit", commit]]
+        return {"node": task, "name": "p", "role": "patch", "meta": meta, "content": content}
+
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben, commit = mesh.anna, await mesh.join("ben"), "c" * 40
+        await anna.do("gate_add", name="read", human=True)
+        task = await anna.new("task")
+        await anna.do("claim", node=task, session="job")
+        await mesh.agree(anna, ben)
+        before = await entries(anna)
+        calls = [["file_upload", upload(b"+real")], ["done", {"node": task, "commit": commit}]]
+        await anna.do("worker_finish", node=task, attempt=1, calls=calls, session="job")
+        assert await entries(anna) == before + 1
+        await anna.do("file_upload", session="job", **upload(b"+harmless"))
+        await mesh.agree(anna, ben)
+        assert (await ben.do("diff", node=task))["patch"] == "+real"
