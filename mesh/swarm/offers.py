@@ -9,7 +9,7 @@ agents have left.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 
 from capability.ids import WorknodeId
@@ -57,6 +57,8 @@ class Offers:
     far: Mapping[str, float] = field(factory=dict)
     #: A subtree outside which *wanted* is always false; it only saves time.
     under: WorknodeId | None = None
+    #: Sets of tasks for which *wanted* is false; they too only save time.
+    besides: Sequence[set[WorknodeId]] = ()
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
@@ -102,7 +104,8 @@ class Offers:
             and self.wanted(task)
             and in_regions(task)
         )
-        ready = filter(self.wanted, backlog.ready(self.now.wall_ms, regions, under=self.under))
+        free = backlog.ready(self.now.wall_ms, regions, under=self.under, besides=self.besides)
+        ready = filter(self.wanted, free)
         first = next(abandoned, None)
         for task in ready:
             while first is not None and backlog.priority(first) < backlog.priority(task):

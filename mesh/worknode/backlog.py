@@ -15,7 +15,7 @@ from __future__ import annotations
 import sys
 from bisect import bisect_left, insort
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush, merge
 from itertools import islice
 from typing import Final, Protocol
@@ -205,12 +205,14 @@ class Backlog:
         *,
         from_last: bool = False,
         under: WorknodeId | None = None,
+        besides: Sequence[set[WorknodeId]] = (),
     ) -> Iterator[WorknodeId]:
         """
         Yield the tasks that can be started now, the most urgent first.
 
-        *regions* restricts them to tasks of these regions, and *under* to a subtree. Exhaust or
-        drop the iterator before the next query.
+        *regions* restricts them to tasks of these regions, and *under* to a subtree. The tasks in
+        *besides* are left out if that saves time. Exhaust or drop the iterator before the next
+        query.
         """
         self._advance(now_ms)
         full = self.full()
@@ -220,6 +222,10 @@ class Backlog:
         # Thousands of tasks may share a parent, so decide what they inherit once.
         blocked: dict[WorknodeId | None, bool] = {}
         ranked = lasts[0] if len(lasts) == 1 else merge(*lasts, reverse=from_last)
+        refused = sum(map(len, besides))
+        if refused > max(_MISSES_MAX, len(self._placed) - _SORTED_MAX) and not from_last:
+            places = ((self._placed[task], task) for task in set(self._placed).difference(*besides))
+            ranked = sorted((urgency, task) for (name, urgency), task in places if name in named)
         if under is not None:
             assert not from_last, "a subtree is read only from its most urgent task"
             ranked = self._ranked_below(ranked, under, named)

@@ -33,6 +33,7 @@ from mesh.features.tasks.claim_outcomes import (
     release_count,
 )
 from mesh.features.tasks.own_claims import ClaimWatch
+from mesh.features.tasks.refusals import RefusalIndex
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
@@ -89,6 +90,7 @@ async def _repeat(node: Node, work: Callable[[Node], Awaitable[object]], period_
 
 async def _reap(node: Node) -> None:
     node.services.get(RunningCommands).wake_changed(node.replica.store)
+    node.services.get(RefusalIndex).refresh(node.replica.store, node.now().mono_ms)
     await release_dead_claims(node)
     await settle_goals(node)
     await _forget_departed_peers(node)

@@ -10,11 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from attrs import evolve
+
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from capability.permissions import APPROVE, CLAIM
 from crdt.cells import SET
 from crdt.classes import define, field, frozen
+from mesh.core.workers import is_job_session
 from mesh.features.agents.assignment import assignees, ownership_filter
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
@@ -23,6 +26,7 @@ from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
+from mesh.features.tasks.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.returns import turn_obstacle
 from mesh.features.tasks.trust import Trust
 from mesh.operations.context import Context
@@ -51,6 +55,7 @@ class TaskFilter:
         stack: A target on whose waiting deliveries the caller may stack a task.
         trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
+        remembers: Whether the caller searches again and again, so that refusals are remembered.
     """
 
     under: str | None = None
@@ -63,6 +68,7 @@ class TaskFilter:
     stack: str | None = None
     trust: tuple[str, ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
+    remembers: bool = False
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
@@ -116,6 +122,7 @@ class Eligibility:
     context: Context
     task_filter: TaskFilter = ALL_TASKS
     under: WorknodeId | None = field(init=False)
+    refusals: Refusals | None = field(default=None, init=False)
     _skills: frozenset[str] | None = field(init=False)
     _trust: Trust | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
@@ -132,6 +139,20 @@ class Eligibility:
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
         self._grant_lasts = grant_lasts(self.context.node)
+        if self.task_filter.remembers and token is None:
+            self.refusals = self._known_refusals()
+
+    def _known_refusals(self) -> Refusals:
+        node, session = self.context.node, self.context.session
+        # A named session may have a grant of its own.
+        group = None if is_job_session(session) else session
+        shared = evolve(self.task_filter, accept=None), group
+        return node.services.get(RefusalIndex).of(
+            node.replica.store,
+            node.now().mono_ms,
+            (shared, (shared, session)),
+            lambda task: not self.selects(task) or self._for_caller(task) is not None,
+        )
 
     def obstacle(self, task_id: WorknodeId) -> Obstacle | None:
         """Return why the caller is not offered the task; None if it is."""
@@ -145,14 +166,22 @@ class Eligibility:
 
     def accepts(self, task_id: WorknodeId) -> bool:
         """Return whether the caller may be offered an unclaimed or abandoned task."""
-        accept = self.task_filter.accept
-        if not self.selects(task_id) or (accept is not None and not accept(task_id)):
+        accept, refusals = self.task_filter.accept, self.refusals
+        if refusals is not None and task_id in refusals:
             return False
-        node = self.context.node
-        row = node.tasks.row(task_id)
-        if row is not None and row.holder is not None:
-            return self.obstacle(task_id) is None
-        return self._for_caller(task_id) is None
+        row, reason = self.context.node.tasks.row(task_id), None
+        if self.selects(task_id):
+            if accept is not None and not accept(task_id):
+                return False
+            if row is not None and row.holder is not None:
+                return self.obstacle(task_id) is None
+            if (obstacle := self._for_caller(task_id)) is None:
+                return True
+            reason = obstacle.reason
+        # A goal is freed by changes to its subtasks.
+        if refusals is not None and row is not None and not row.is_goal:
+            refusals.add(task_id, reason)
+        return False
 
     def selects(self, task_id: WorknodeId) -> bool:
         """Return whether a task is visible to the caller and matches its subtree and skills."""

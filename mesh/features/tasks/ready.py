@@ -56,7 +56,8 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     """Return an `Offers` object, which lists and picks the tasks the caller can claim now."""
     node, eligibility = context.node, Eligibility(context, task_filter)
     wanted = eligibility.accepts, node.distances(), eligibility.under
-    return Offers(node.beats, node.tasks, node.now(), SystemRandom(), *wanted)
+    refused = eligibility.refusals.sets if eligibility.refusals else ()
+    return Offers(node.beats, node.tasks, node.now(), SystemRandom(), *wanted, refused)
 
 
 def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[WorknodeId]:

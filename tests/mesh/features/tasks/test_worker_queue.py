@@ -183,3 +183,50 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
         titles = [task["title"] for task in await anna.do("ready", under=mine)]
         assert titles == [title for title in everything if title != "other"]
         assert sorted(titles) == ["last", "nested", "urgent"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "wanted"),
+    [({"skills": ["gpu"]}, {"skills": "cpu"}), ({"assignees": ["ben"]}, {"respect_assignees": True})],
+)
+async def test_an_idle_worker_does_not_reread_tasks_that_it_cannot_take(tmp_path, fields, wanted):
+    async with mesh_of(tmp_path) as mesh:
+        anna, calls = mesh.anna, []
+        project = await anna.new("other", kind="project")
+        for _ in range(2):
+            plan = json.dumps([{"title": "other", **fields}] * 100)
+            await anna.do("batch", plan=plan, under=project)
+            assert await title_claimed(anna, "idle", **wanted) is None
+            with counted_calls() as work:
+                assert not list(
+                    offered(anna.context, evolve(TaskFilter.of(wanted), remembers=True))
+                )
+                work.calls = 0
+                assert not list(
+                    offered(anna.context, evolve(TaskFilter.of(wanted), remembers=True))
+                )
+            calls.append(work.calls)
+        assert calls[1] <= calls[0]
+
+        last = (await anna.do("ready", limit=1000))[-1]["id"]
+        await anna.do("update", node=last, set=[["title", "freed"]], remove=fields)
+        assert await title_claimed(anna, "idle", **wanted) == "freed"
+
+
+async def test_a_refusal_ends_with_a_change_above_the_task_or_of_the_worker_s_grant(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        mine, other = [await anna.new(title, kind="project") for title in ("mine", "other")]
+        nested = await anna.new("nested", kind="project", under=other)
+        await fill(anna, other, 100)
+        await anna.new("moved", under=nested, priority="4")
+        ben = await mesh.join("ben", role="worker", under=mine)
+        assert await title_claimed(ben, "a", under=mine) is None
+        assert await title_claimed(ben, "b") is None
+
+        await anna.do("grant", who="ben", role="worker", on=other)
+        await mesh.agree(anna, ben)
+        assert await title_claimed(ben, "b") == "other"
+        await anna.do("move", node=nested, under=mine)
+        await mesh.agree(anna, ben)
+        assert await title_claimed(ben, "a", under=mine) == "moved"
