@@ -1351,6 +1351,7 @@ class WorkerFinishArgs(TypedDict):
     attempt: int
     calls: tuple[tuple[str, Any], ...]
     next: tuple[tuple[str, Any], ...]
+    begin: tuple[tuple[str, Any], ...]
 
 
 class WorkerRecallArgs(TypedDict):

@@ -30,8 +30,8 @@ class OutcomeSender:
     #: Where the worker was started.
     folder: Path
     has_run: bool
-    #: Returns the arguments of `worker_claim` if the job wants another task now.
-    wants_next: Callable[[], Mapping[str, Any] | None] = lambda: None
+    #: Returns the arguments of `worker_finish` that ask for another task, if the job wants one now.
+    wants_next: Callable[[], Mapping[str, Any]] = dict
     #: The claim that came with the node's response. The caller must run or release its task.
     next: WorkerClaim | None = None
     #: Whether the result awaits review or landing.
@@ -115,12 +115,12 @@ class OutcomeSender:
         """
         if (final := self._final()) is None:
             return False
-        wanted = self.wants_next() if self.report.outcome is Outcome.DONE else None
+        wanted = self.wants_next() if self.report.outcome is Outcome.DONE else {}
         arguments = {
             "node": self.assignment.task["id"],
             "attempt": self.assignment.attempt,
             "calls": list(map(self._as_sent, (*self.report.records, final))),
-            "next": wanted and list(wanted.items()),
+            **wanted,
         }
         try:
             finished = self.connection.call_once("worker_finish", arguments)

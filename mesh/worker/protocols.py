@@ -27,6 +27,7 @@ from attrs import field, frozen
 
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
+    from mesh.features.landing.changes import StartingPoint
     from mesh.worker.results import Caller
 
 Stream = Literal["stdout", "stderr"]
@@ -136,11 +137,16 @@ class Client(Protocol):
 
 @frozen
 class Assignment:
-    """A task that a worker has claimed, with its attempt number and a connection to the node."""
+    """
+    A task that a worker has claimed, with its attempt number and a connection to the node.
+
+    *start* is the answer of `change_begin`, if the node performed that with the claim.
+    """
 
     task: WorkView
     attempt: int
     client: Client
+    start: StartingPoint | None = None
 
 
 @frozen
@@ -234,5 +240,9 @@ class Workspace(Protocol):
     @property
     def task_filter(self) -> Mapping[str, Any]:
         """Filters that limit a worker's claims to tasks it can run here, such as by repository."""
+
+    @property
+    def begin_arguments(self) -> Mapping[str, Any]:
+        """The arguments of `change_begin` but for the task; empty if `prepare` does not call it."""
 
     def prepare(self, assignment: Assignment) -> Checkout: ...

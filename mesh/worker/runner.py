@@ -198,7 +198,7 @@ class Worker:
                 is_new = held["token"] != last_token
                 may_start = is_new and self.breaker.admits(job.session, time.time())
                 self._busy.add(job.session)
-            assignment = Assignment(task, held["attempt"], job)
+            assignment = Assignment(task, held["attempt"], job, claim.get("start"))
             try:
                 if may_start and not self._is_stopping():
                     next_claim = self._attempt(job, assignment, claim)
@@ -215,13 +215,15 @@ class Worker:
     def _is_stopping(self) -> bool:
         return self._closing.is_set() or self.connection.stopping.is_set()
 
-    def _wanted_next(self) -> Mapping[str, Any] | None:
+    def _wanted_next(self) -> Mapping[str, Any]:
         """Return the arguments with which a job claims a task as it finishes one, if it may."""
         registration = Registration(self.connection.home.path, self.connection.process)
         with self._lock:
             if self._is_stopping() or self.breaker.cause is not None or registration.is_draining():
-                return None
-            return {**self.task_filter, "skip": self._passed_over(time.monotonic())}
+                return {}
+            wanted = {**self.task_filter, "skip": self._passed_over(time.monotonic())}
+        begin = self.toolkit.workspace.begin_arguments
+        return {"next": list(wanted.items()), "begin": list(begin.items())}
 
     def _passed_over(self, now_s: float) -> list[str]:
         self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}

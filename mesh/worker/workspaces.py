@@ -22,6 +22,7 @@ class SharedFolder:
     folder: Path
     environment: Mapping[str, str] = field(factory=dict)
     task_filter: Mapping[str, Any] = field(factory=dict)
+    begin_arguments: Mapping[str, Any] = field(factory=dict, init=False)
     briefing: str = ""
 
     def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002

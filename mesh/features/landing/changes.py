@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
+from mesh.core.branches import branch_of
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
@@ -29,6 +30,7 @@ from mesh.features.landing.records import (
 from mesh.features.memory.handlers import caller_name
 from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.change import CHANGE
+from mesh.features.tasks.claims import branch_writes
 from mesh.features.tasks.early_result import expect_commit, notes_writes
 from mesh.features.tasks.returns import last_return
 from mesh.features.tasks.stacking import Layer, layer_write, layers_of, stackable_commit
@@ -36,7 +38,7 @@ from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc
 from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id
+from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json, id_text
@@ -66,6 +68,8 @@ class StartingPoint(TypedDict):
     What a task's worktree starts from.
 
     Attributes:
+        branch: The branch that the task named before.
+        recorded_branch: The one that it names now: by default its own. Older nodes record none.
         change: The latest commit of an earlier attempt.
         former_bases: The deliveries that any attempt was stacked on, and the task's own if it
             landed and was reopened.
@@ -74,6 +78,7 @@ class StartingPoint(TypedDict):
     """
 
     branch: str | None
+    recorded_branch: NotRequired[str]
     change: Change | None
     prerequisites: list[Prerequisite]
     former_bases: list[str]
@@ -92,6 +97,9 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             f"you have not claimed task {short}", hint=f"claim it first: mesh claim {short}"
         )
     writes: list[Write] = [expect_commit(task_id, task_state.holder)]
+    branch = text_in(read_fields(replica, task_id).register(NS_PLAIN, "branch"))
+    recorded = branch or branch_of(id_text(task_id), title_of(replica, task_id))
+    writes += branch_writes(context, task_id, recorded)
     if args["target"] is not None:
         earlier = target_of(replica, task_id)
         target: Target = {
@@ -116,7 +124,8 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         other for other in context.node.tasks.prerequisites(task_id) if id_text(other) in returned
     )
     return {
-        "branch": text_in(read_fields(replica, task_id).register(NS_PLAIN, "branch")),
+        "branch": branch,
+        "recorded_branch": recorded,
         "change": change
         if change and is_same_repository(change["repository"], repository)
         else None,

@@ -17,6 +17,7 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import scoped_arguments
 from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_bytes
 
 #: These only write to the log once they have submitted anything, so they may share an entry.
 _ENDING: Final = frozenset(
@@ -54,10 +55,20 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
         state = worker_queue.finished_state(context, task, args["attempt"])
         claim = worker_queue.held_claim(context, besides=task)
         if claim is None and wanted is not None and is_held and state is not ClaimState.HELD:
-            # The result stands in any case, and `worker_claim` will meet the error again.
+            # The result stands in any case, and the worker's own call will meet the error again.
             with suppress(MeshError):
                 claim = await worker_queue.claim_at_once(context, wanted)
+                if claim is not None and args["begin"]:
+                    await _begin(context, claim, args["begin"])
     return {"is_performed": is_held, "state": state, "next": claim}
+
+
+async def _begin(context: Context, claim: WorkerClaim, pairs: Sequence[tuple[str, Any]]) -> None:
+    task = claim["task"]
+    assert task is not None
+    if id_bytes(task["id"]) not in context.node.tasks.goals():
+        arguments = {**dict(pairs), "node": task["id"], "session": context.session or None}
+        claim["start"] = await perform(context, OPERATIONS["change_begin"], arguments)
 
 
 def require_among(names: Collection[str], calls: Sequence[tuple[str, Any]]) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing
-from typing import Final, NotRequired, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 from weakref import WeakValueDictionary
 
 import trio
@@ -69,6 +69,8 @@ class WorkerClaim(TypedDict):
     empty: bool
     releases: NotRequired[int]
     exclusive: NotRequired[bool]
+    #: The answer of `change_begin`, if that was performed with the claim.
+    start: NotRequired[Any]
 
 
 class WorkerStatus(TypedDict):
@@ -153,7 +155,7 @@ class _Waiter:
             try:
                 view = await claim_best(
                     self.context,
-                    evolve(task_filter, accept=self._accept()),
+                    evolve(task_filter, accept=self._accept(), remembers=True),
                     options,
                     will_retry=True,
                     on_selected=self._on_selected,

@@ -146,7 +146,8 @@ _STEPS: Final = (
                 "task's work before it is merged and pushed."
             ),
         ),
-        answer="`branch, change, prerequisites, former_bases, waits_for, is_refused`",
+        answer="`branch, recorded_branch, change, prerequisites, former_bases, waits_for, "
+        "is_refused`",
     ),
     _write(
         "change_record",

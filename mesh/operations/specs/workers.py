@@ -131,6 +131,12 @@ FAMILY: Final = Family(
                     default=(),
                     help="The arguments of `worker_claim`, to claim another task without waiting.",
                 ),
+                Argument(
+                    "begin",
+                    "pairs",
+                    default=(),
+                    help="The arguments of `change_begin`, for the next task unless it is a goal.",
+                ),
                 _PROCESS,
             ),
             effect="write",
@@ -140,7 +146,8 @@ FAMILY: Final = Family(
             help="End an attempt and claim the next task, usually in one entry.",
             text="The calls are performed only while the claim is held. The first refusal is the "
             "error; earlier calls remain in effect, and nothing is claimed.",
-            answer="`is_performed`, the claim's `state`, and `next`: null or the new claim",
+            answer="`is_performed`, the claim's `state`, and `next`: null or the new claim, "
+            "with the answer of `change_begin` as `start`",
             needs="CLAIM",
             errors=(_MISSING,),
         ),

@@ -108,6 +108,10 @@ class PlanningWorkspace:
     def task_filter(self) -> Mapping[str, Any]:
         return self.others.task_filter
 
+    @property
+    def begin_arguments(self) -> Mapping[str, Any]:
+        return self.others.begin_arguments
+
     def prepare(self, assignment: Assignment) -> Checkout:
         task: Mapping[str, Any] = assignment.task
         client = assignment.client

@@ -89,6 +89,10 @@ class ReviewWorkspace:
     task_filter: Mapping[str, Any]
     stopping: threading.Event
 
+    @property
+    def begin_arguments(self) -> Mapping[str, Any]:
+        return {}
+
     def prepare(self, assignment: Assignment) -> ReadingCheckout:
         client, repository = assignment.client, repository_at(self.folder)
         info = client.call("gate_check", {"node": assignment.task["id"]})

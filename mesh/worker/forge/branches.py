@@ -11,9 +11,9 @@ from typing import Final
 
 from attrs import evolve
 
+from mesh.core.branches import ID_CHARACTERS, prefix_of
 from mesh.worker.forge.text import without_closing
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import ID_CHARACTERS, prefix_of
 
 _BRANCH: Final = re.compile(rf"mesh/([a-z0-9]{{{ID_CHARACTERS}}})\.pr(?:-\d+)?")
 _IDENTITY: Final = [

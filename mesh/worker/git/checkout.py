@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
+from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.git import completeness, conflicts, evidence, local_files, publishing
@@ -17,7 +18,7 @@ from mesh.worker.git.change import Change, bases_of, below, tips_of
 from mesh.worker.git.checkpoints import Checkpoints
 from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.remote import Remote
-from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch
+from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 

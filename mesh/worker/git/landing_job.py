@@ -8,13 +8,13 @@ from typing import Final
 
 from attrs import Factory, define, field
 
+from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.lander import Lander
 from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.task_branch import ID_CHARACTERS
 from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.protocols import Client
 

@@ -8,9 +8,9 @@ from typing import Final
 
 from attrs import define, field
 
+from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
-from mesh.worker.git.task_branch import ID_CHARACTERS
 from mesh.worker.protocols import Client
 
 #: `UNPUBLISHED/VIA/BRANCH` is a commit that still has to be published.

@@ -7,6 +7,7 @@ from typing import Final
 
 from attrs import define, field
 
+from mesh.core.branches import prefix_of
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import PrePush
@@ -15,7 +16,7 @@ from mesh.worker.git.remote import ChangeRefused, TargetRefused
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server_link import ServerLink
 from mesh.worker.git.server_target import ServerTarget
-from mesh.worker.git.task_branch import CONTINUED, prefix_of
+from mesh.worker.git.task_branch import CONTINUED
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 

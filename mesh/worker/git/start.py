@@ -7,20 +7,13 @@ from typing import TYPE_CHECKING
 
 from attrs import frozen
 
+from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import Unavailable
 from mesh.worker.git.change import Change, tips_of
 from mesh.worker.git.checkout import WORKED, target_reference
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.task_branch import (
-    CONTINUED,
-    ID_CHARACTERS,
-    Addition,
-    TaskBranch,
-    branch_of,
-    one_line,
-    prefix_of,
-)
+from mesh.worker.git.task_branch import CONTINUED, Addition, TaskBranch, one_line
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Assignment
 

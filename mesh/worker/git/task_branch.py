@@ -21,24 +21,9 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.git.worktree import name_files as name_files  # noqa: PLC0414 - re-exported
 
-#: Characters of a task's id by which its branches and its folder are named.
-ID_CHARACTERS: Final = 8
 #: `CONTINUED/BRANCH` is the earlier work that the branch was last built from. Having been replayed
 #: or rebased, the branch may replace that work on the server.
 CONTINUED: Final = "refs/mesh/continued"
-_SLUG_CHARACTERS: Final = 40
-
-
-def prefix_of(task_id: str) -> str:
-    """Return the common prefix of the names of a task's git branches, such as `mesh/4ozx4c3n`."""
-    return f"mesh/{task_id[:ID_CHARACTERS]}"
-
-
-def branch_of(task_id: str, title: str) -> str:
-    """Return the name of a task's git branch, such as `mesh/4ozx4c3n-draw-the-logo`."""
-    words = "".join(c if c.isascii() and c.isalnum() else " " for c in title.lower()).split()
-    slug = "-".join(words)[:_SLUG_CHARACTERS].strip("-")
-    return f"{prefix_of(task_id)}-{slug}".rstrip("-")
 
 
 def one_line(title: str) -> str:

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
+from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import Unavailable
 from mesh.worker.git import completeness, conflicts, local_files
 from mesh.worker.git.change import Change
@@ -17,7 +18,7 @@ from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.start import Start, plan_start
-from mesh.worker.git.task_branch import ID_CHARACTERS, TaskBranch
+from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
 from mesh.worker.protocols import Abort, Assignment, Outcome, Report
 from mesh.worker.shell import Shell, mask
@@ -58,6 +59,15 @@ class GitWorkspace:
         stack = {"stack": self.remote.branch} if self.stacks and self.remote else {}
         return {"repository": self.identity, **stack}
 
+    @property
+    def begin_arguments(self) -> Mapping[str, Any]:
+        arguments: dict[str, Any] = {"repository": self.identity}
+        if (remote := self.remote) is not None:
+            arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
+            arguments["protect"] = list(self.protect) or None
+            arguments["pull_request"] = self.needs_pull_request or None
+        return arguments
+
     def prepare(self, assignment: Assignment) -> GitCheckout:
         task = assignment.task["id"]
         with ExitStack() as resources:
@@ -84,12 +94,9 @@ class GitWorkspace:
 
     def _open(self, assignment: Assignment) -> GitCheckout:
         task, client = assignment.task, assignment.client
-        arguments: dict[str, Any] = {"node": task["id"], "repository": self.identity}
-        if (remote := self.remote) is not None:
-            arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
-            arguments["protect"] = list(self.protect) or None
-            arguments["pull_request"] = self.needs_pull_request or None
-        starting_point = client.call("change_begin", arguments)
+        starting_point = assignment.start or client.call(
+            "change_begin", {"node": task["id"], **self.begin_arguments}
+        )
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)
         branch = start.branch
@@ -100,7 +107,8 @@ class GitWorkspace:
             change = self._change(start)
             if start.earlier is not None:
                 unresolved = sorted({*unresolved, *conflicts.marked_in(change)})
-            client.call("update", {"node": task["id"], "set": [["branch", branch.name]]})
+            if branch.name != starting_point.get("recorded_branch"):
+                client.call("update", {"node": task["id"], "set": [["branch", branch.name]]})
             # An earlier attempt may have moved a submodule to a commit that is not available.
             moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
             failure = self._set_up(branch, may_fail=bool(unresolved or moved))

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from attrs import frozen
 
+from mesh.core.branches import ID_CHARACTERS, prefix_of
 from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.repository import WORKTREES
-from mesh.worker.git.task_branch import ID_CHARACTERS, prefix_of
 
 
 @frozen

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from mesh.core.branches import branch_of
 from mesh.observe.processes import inspect_process
-from mesh.worker.git.task_branch import branch_of
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 

@@ -17,6 +17,7 @@ from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.protocols import Fault, Outcome, Report
 from mesh.worker.runner import Worker
+from mesh.worker.workspaces import SharedFolder
 from tests.mesh.worker.git.projects import running_nodes
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -41,7 +42,7 @@ def test_the_cause_is_shown_everywhere_until_a_worker_runs_again(
             process, stopping = identity(os.getpid()), threading.Event()
             session = sessions.of_process("worker", process)
             connection = Connection(node.home, process, session, stopping, print, print)
-            worker = Worker(Toolkit(None, None), connection, {}, True, Breaker())
+            worker = Worker(Toolkit(None, SharedFolder(tmp_path)), connection, {}, True, Breaker())
             worker.run(1)
             nodes.run(paused_workers.publish, node)
             nodes.agree()

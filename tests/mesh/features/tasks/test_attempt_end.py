@@ -10,6 +10,7 @@ from mesh.features.tasks.running_commands import RunningCommands
 from tests.mesh.features.members import Member, mesh_of, until
 
 ANY = [["skip", []]]
+SHA = "a" * 40
 
 
 def entries(member):
@@ -22,9 +23,11 @@ async def claimed(member, title="first", **options):
     return task
 
 
-async def finish(member, task, *records, wanted=ANY, result="fine"):
-    calls = [*map(list, records), ["done", {"node": task, "result": result}]]
-    return await member.do("worker_finish", "job", node=task, attempt=1, calls=calls, next=wanted)
+async def finish(member, task, *records, wanted=ANY, begin=None, **done):
+    calls = [*map(list, records), ["done", {"node": task, **done}]]
+    return await member.do(
+        "worker_finish", "job", node=task, attempt=1, calls=calls, next=wanted, begin=begin
+    )
 
 
 async def test_usage_a_long_result_and_the_claim_of_a_dependant_share_one_entry(tmp_path):
@@ -133,3 +136,22 @@ async def test_a_stream_sleeps_until_its_claim_ends(tmp_path, monkeypatch, endin
         assert not anna.node.services.get(RunningCommands).by_task
         if ending == "release":
             assert (await anna.do("worker_claim", "idle"))["task"]["id"] == task
+
+
+async def test_the_next_task_s_target_and_branch_share_the_entry_of_its_claim(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task, second = await claimed(anna), await anna.new("Draw the logo")
+        before, begin = entries(anna), [["target", "main"]]
+        finished = await finish(anna, task, begin=begin)
+        assert entries(anna) == before + 1
+        branch, start = f"mesh/{second[:8]}-draw-the-logo", finished["next"]["start"]
+        assert (start["branch"], start["recorded_branch"]) == (None, branch)
+        assert (await anna.do("show", node=second))["fields"]["branch"] == branch
+
+        goal = await anna.new("goal", set=[["breakdown", True]])
+        finished = await finish(
+            anna, second, wanted=[["runs_agent", True]], begin=begin, commit=SHA
+        )
+        assert (finished["state"], finished["next"]["task"]["id"]) == ("delivered", goal)
+        assert "start" not in finished["next"]

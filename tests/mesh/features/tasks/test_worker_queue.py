@@ -187,7 +187,10 @@ async def test_a_search_for_work_does_not_read_other_projects(tmp_path: Path) ->
 
 @pytest.mark.parametrize(
     ("fields", "wanted"),
-    [({"skills": ["gpu"]}, {"skills": "cpu"}), ({"assignees": ["ben"]}, {"respect_assignees": True})],
+    [
+        ({"skills": ["gpu"]}, {"skills": "cpu"}),
+        ({"assignees": ["ben"]}, {"respect_assignees": True}),
+    ],
 )
 async def test_an_idle_worker_does_not_reread_tasks_that_it_cannot_take(tmp_path, fields, wanted):
     async with mesh_of(tmp_path) as mesh:

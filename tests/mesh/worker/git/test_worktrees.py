@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesh.worker.git.task_branch import branch_of
+from mesh.core.branches import branch_of
 from mesh.worker.protocols import Abort, Outcome
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
