@@ -1,4 +1,4 @@
-"""`mesh doctor`: diagnose this node's problems and repair its data directory (home)."""
+"""`mesh doctor`: diagnose this node's problems and repair its home."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 @click.option(
     "--repair",
     is_flag=True,
-    help="Repair a damaged, restored or copied data directory. The old files are kept.",
+    help="Repair a damaged, restored or copied home. The old files are kept.",
 )
 @click.option(
     "--accept-absent",

@@ -74,9 +74,7 @@ _TICKET_END: Final = re.compile(rf'"|\n\s*{TICKET_NOTE}')
 
 @command("join")
 @click.argument("ticket", required=False)
-@click.option(
-    "--ticket-file", type=click.File("r"), help="Read the invitation ticket from this file."
-)
+@click.option("--ticket-file", type=click.File("r"), help="Read the ticket from this file.")
 @click.option("--name", metavar="NAME", help="Name this node. Default: the host name.")
 @running_options
 @click.option(
@@ -164,7 +162,7 @@ def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
 
 def _split_tickets(text: str) -> list[str]:
     """
-    Return the invitation tickets in *text*, the text or JSON output of `mesh invite`.
+    Return the tickets in *text*, the text or JSON output of `mesh invite`.
 
     They are shuffled, so that machines that share a file rarely try the same one at once.
     """
@@ -243,7 +241,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
         return ticket
     if not sys.stdin.isatty() or app.is_json:
         raise UsageError(
-            "no invitation ticket was given, and joining without one needs a terminal",
+            "no ticket was given, and joining without one needs a terminal",
             hint="ask a member for the output of `mesh invite`, then: mesh join TICKET",
         )
     from cli.commands.approve import ticket_from_nearby  # noqa: PLC0415 - the network, when needed
@@ -252,7 +250,7 @@ def _ticket(app: App, ticket: str | None, ticket_file: Any, name: str) -> str:
 
 
 def _piped() -> str:
-    """Return the invitation ticket piped to standard input, as in `mesh invite | mesh join`."""
+    """Return the ticket piped to standard input, as in `mesh invite | mesh join`."""
     with suppress(OSError, ValueError):  # There may be no standard input.
         mode = os.fstat(sys.stdin.fileno()).st_mode
         is_redirected = stat.S_ISFIFO(mode) or stat.S_ISREG(mode)
@@ -271,7 +269,7 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
         began_s: The monotonic time from which the limit is measured. Default: now.
 
     Raises:
-        Denied: The members reject the invitation ticket.
+        Denied: The members reject the ticket.
         Unavailable: The copy did not finish in time; the node keeps trying.
     """
     began_s = time.monotonic() if began_s is None else began_s
@@ -343,7 +341,7 @@ def _existing_files(path: Path) -> frozenset[str]:
 
 
 def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> None:
-    """Delete the files that a node created in its data directory, except those in *existing*."""
+    """Delete the files that a node created in its home, except those in *existing*."""
     path = home.path
     if created := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
         try:

@@ -146,7 +146,7 @@ def options_of(
     type=click.Path(path_type=Path),
     metavar="DIR",
     help="Record the node's inputs in DIR, to replay them when debugging. Keep DIR as private as "
-    "the node's data directory.",
+    "the node's home.",
 )
 def up(
     app: App,
@@ -270,7 +270,7 @@ def down(app: App) -> None:
         raise Unknown(
             f"the node (process {pid}) has not stopped"
             if data["was_running"]
-            else f"process {pid} has locked the data directory and is not responding",
+            else f"process {pid} has locked the home and is not responding",
             hint=f"wait, or stop it: kill {pid}; acknowledged writes are safe",
         )
     app.done(data, "✓ the node is stopped")

@@ -1,9 +1,9 @@
 """
 The node's process, which `mesh up` and `mesh join` start (see `cli.daemon.prefork`).
 
-Over a socket, the parent sends it the lock on the data directory, which it keeps, and the options
-as one JSON line. It replies with the outcome of the start, so that the parent can report an error
-with a remedy.
+Over a socket, the parent sends it the lock on the home, which it keeps, and the options as one JSON
+line. It replies with the outcome of the start, so that the parent can report an error with a
+remedy.
 """
 
 from __future__ import annotations
@@ -213,7 +213,7 @@ async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:
 
 async def watch_home(lock: Path, task_status: Any) -> None:
     """
-    Watch the node's *lock* file; raise once its data directory is deleted, moved or replaced.
+    Watch the node's *lock* file; raise once its home is deleted, moved or replaced.
 
     No command can reach such a node. It would keep its port, and keep signing with a key that may
     be in use again from a backup.
@@ -227,7 +227,7 @@ async def watch_home(lock: Path, task_status: Any) -> None:
         await trio.sleep(HOME_CHECK_S)
         if await trio.to_thread.run_sync(_file_at, lock) != inode:
             raise Precondition(
-                f"the data directory {lock.parent} was removed while its node was running",
+                f"the home {lock.parent} was removed while its node was running",
                 hint="put it back, or restore a backup, then: mesh up",
             )
 

@@ -40,7 +40,7 @@ def launch(home: str) -> Launched:
     """
     Return the node process that `prelaunch` started early, or else start one now.
 
-    *home*, the data directory, is passed to it only so that `ps` shows it.
+    *home* is passed to it only so that `ps` shows it.
     """
     if _PRELAUNCHED:
         return _PRELAUNCHED.pop()

@@ -247,7 +247,7 @@ SETTINGS: Final[Mapping[str, Setting]] = {
 
 def load(home: Path) -> dict[str, Any]:
     """
-    Return the parsed settings from `config.toml` in the data directory *home*.
+    Return the parsed settings from `config.toml` in *home*.
 
     Raises:
         UsageError: A name or value is invalid; the message names it.

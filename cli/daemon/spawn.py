@@ -32,7 +32,7 @@ _POLL_S: Final = 0.02
 
 def lock_home(home: Home) -> HomeLock:
     """
-    Lock the data directory *home* for a node, waiting for any command that holds it briefly.
+    Lock *home* for a node, waiting for any command that holds it briefly.
 
     Raises:
         HomeInUse: A node is running there, or the lock was not released in time.
@@ -128,7 +128,7 @@ def wait_until_stopped(
     home: Home, timeout_s: float = STOP_S_MAX, on_poll: Callable[[float], object] = lambda _: None
 ) -> bool:
     """
-    Wait until the node has released its data directory's lock; False after *timeout_s*.
+    Wait until the node has released its home's lock; False after *timeout_s*.
 
     *on_poll* is called at each poll with the elapsed seconds. A true result ends the wait with
     False.

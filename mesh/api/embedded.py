@@ -157,8 +157,8 @@ async def open_node(
     Raises:
         UsageError: `beat_s` is out of range, or `region` is not a valid name.
         NotFound: The home does not exist.
-        Precondition: The directory belongs to no mesh yet, or other users can access it.
-        Conflict: Another process is using the directory or one of the addresses.
+        Precondition: The home belongs to no mesh yet, or other users can access it.
+        Conflict: Another process is using the home or one of the addresses.
         StorageError: The disk failed, or the database is damaged.
     """
     opening = plain.open_node(

@@ -9,7 +9,6 @@ shown to a reader before it is durable.
 `open_node` in `node` assembles these parts and is the entry point for the layers above. Because all
 input passes through the driver, a run can be recorded and replayed exactly (`recorder`, `replay`).
 
-The other modules manage the node's data directory (home): `setup` creates it, `bootstrap` fills it
-from a peer, and `backup`, `restore`, `repair` and `rekey` recover it without forking the node's
-log.
+The other modules manage the node's home: `setup` creates it, `bootstrap` fills it from a peer, and
+`backup`, `restore`, `repair` and `rekey` recover it without forking the node's log.
 """

@@ -1,5 +1,5 @@
 """
-Backup of a node's data directory to one file, made while the node runs and verified first.
+Backup of a node's home to one file, made while the node runs and verified first.
 
 The file is an ordinary zip archive. It contains a consistent copy of `mesh.db`, the key, the node's
 settings and, last, the manifest `backup.json` with their checksums. With a passphrase the archive
@@ -69,14 +69,14 @@ def back_up(
     with_files: bool = False,
 ) -> BackupResult:
     """
-    Back up a node's data directory to a new archive file, atomically, durably and with mode 0600.
+    Back up a node's home to a new archive file, atomically, durably and with mode 0600.
 
-    Call this in a thread of the process that has locked the directory. Writes continue meanwhile,
-    and those committed after the start are not included. Cost: reads the database twice, and needs
-    its size in free space.
+    Call this in a thread of the process that has locked the home. Writes continue meanwhile, and
+    those committed after the start are not included. Cost: reads the database twice, and needs its
+    size in free space.
 
     Args:
-        home: The data directory of this process's node, or one with no running node.
+        home: That of this process's node, or one with no running node.
         target: The archive's path, which must not exist yet.
         wall_ms: The current time.
         passphrase_file: Contains the encryption passphrase; without it the result is a plain zip

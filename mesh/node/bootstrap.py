@@ -1,10 +1,10 @@
 """
 Bootstrap: a node that joins a large mesh downloads a peer's state before it first starts.
 
-It dials the members named in its invitation (ticket), exchanges hello messages as on any
-connection, and requests the state or the whole log in chunks (`mesh.replica.bootstrap.sender`). On
-any failure the data directory is unchanged, and the log arrives through anti-entropy instead. The
-data is verified later, while the node runs (`mesh.node.bootstrap_verify`).
+It dials the members named in its ticket, exchanges hello messages as on any connection, and
+requests the state or the whole log in chunks (`mesh.replica.bootstrap.sender`). On any failure the
+home is unchanged, and the log arrives through anti-entropy instead. The data is verified later,
+while the node runs (`mesh.node.bootstrap_verify`).
 """
 
 from __future__ import annotations
@@ -78,8 +78,8 @@ async def bootstrap_home(
     Download a peer's state snapshot or whole log for a node that has joined but never run.
 
     Args:
-        home_path: The new node's data directory. The node must not be running.
-        peers: Addresses of peers to try, besides those in the node's invitation.
+        home_path: The new node's home. The node must not be running.
+        peers: Addresses of peers to try, besides those in the node's ticket.
         on_progress: Called after each chunk with the number of bytes received so far.
         routes: The tunnels that may be used.
 

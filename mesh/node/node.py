@@ -132,7 +132,7 @@ class Node:
 
     @property
     def astray(self) -> OrphanIndex:
-        """The index of orphaned tree items: those added under an already archived parent."""
+        """The index of orphaned items: those added under an already archived parent."""
         store = self.replica.store
         if self._astray is None or self._astray.store is not store:
             self._astray = OrphanIndex(store, self.node_key)
@@ -220,7 +220,7 @@ class Node:
         return {state.peer: state.hello for state in states if state.hello is not None}
 
     def distances(self) -> dict[str, float]:
-        """Return the lowest round-trip time in ms to a connected peer, per location (region)."""
+        """Return the lowest round-trip time in ms to a connected peer, per region."""
         rtt_by_region: dict[str, float] = {}
         for state in self._parts.driver.engine.links.values():
             if state.hello is not None and state.rtt_ms is not None:

@@ -128,14 +128,14 @@ class PairingOffer:
         return cls(name, p.short_code(connection.handshake_hash, nonce, other), connection)
 
     async def admit(self, ticket: str) -> None:
-        """Send the joining machine its invitation, and wait for its user to confirm the code."""
+        """Send the joining machine its ticket, and wait for its user to confirm the code."""
         try:
             await self._connection.send(p.TICKET, ticket)
             await self._connection.receive(p.WELCOME, within_s=CONFIRM_S_MAX)
         except _CHANNEL_ERRORS as error:
             raise Unavailable(
-                f"the machine {self.name} was sent an invitation, but did not join: {error}",
-                hint="revoke the invitation with `mesh revoke TICKET`, then try again",
+                f"the machine {self.name} was sent a ticket, but did not join: {error}",
+                hint="revoke the ticket with `mesh revoke TICKET`, then try again",
             ) from error
         finally:
             await self.end()
@@ -160,10 +160,10 @@ class PairingListener:
 
     async def ticket(self, listeners: Sequence[trio.SocketListener]) -> str:
         """
-        Wait for a mesh node to connect and send an invitation (ticket), and return it.
+        Wait for a mesh node to connect and send a ticket, and return it.
 
-        The invitation is accepted only after the users of both machines have confirmed that they
-        see the same code.
+        The ticket is accepted only after the users of both machines have confirmed that they see
+        the same code.
 
         Raises:
             Denied: `ATTEMPTS_MAX` codes went unconfirmed, so an attacker may be guessing.

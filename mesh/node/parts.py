@@ -135,7 +135,7 @@ async def assemble(
     Load a node's state by reading its log, and construct its components without starting them.
 
     Raises:
-        Precondition: The data directory belongs to no mesh yet.
+        Precondition: The home belongs to no mesh yet.
         StorageError: The disk failed, or the database is damaged.
     """
     mesh_id = _mesh_id(home, store)

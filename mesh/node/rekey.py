@@ -1,9 +1,9 @@
 """
 Replacement of a node's key that is unusable, because it was copied or its clock ran ahead.
 
-Only a member can admit the new key, so this needs an invitation (ticket). The old key could admit
-its successor only if its authority log were not in doubt, and after two copies of the node have
-run, this machine cannot know that.
+Only a member can admit the new key, so this needs a ticket. The old key could admit its successor
+only if its authority log were not in doubt, and after two copies of the node have run, this machine
+cannot know that.
 
 The old database and key are kept next to the new ones. The node starts like any new member, but
 with all stored entries of other authors, and with the old key's data set aside
@@ -66,16 +66,16 @@ def rekey_home(
     home: Home, ticket_text: str, wall_ms: int, *, accept_absent: bool = False
 ) -> RekeyResult:
     """
-    Replace the identity key of a stopped node, and rejoin its mesh with an invitation (ticket).
+    Replace the identity key of a stopped node, and rejoin its mesh with a ticket.
 
-    The old key and database are kept in the node's data directory, *home*.
+    The old key and database are kept in *home*.
 
     Raises:
         UsageError: The ticket is mistyped, or is the one that admitted the old key.
         Precondition: The ticket has expired, or the database is too damaged to identify the mesh.
         Conflict: The ticket is for another mesh.
         Denied: The ticket does not admit this node.
-        HomeInUse: A process is using the data directory.
+        HomeInUse: A process is using the home.
         StorageError: The disk failed, an earlier repair was interrupted, or the database is from a
             newer version.
     """
@@ -137,7 +137,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
 
 def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
     """
-    Return the id of the node's mesh, after checking that the invitation *ticket* is for it.
+    Return the id of the node's mesh, after checking that the *ticket* is for it.
 
     Raise an error if it is for another mesh, or is the one that admitted the node's old key.
     """
@@ -150,13 +150,13 @@ def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
         )
     if mesh_id != ticket.mesh:
         raise Conflict(
-            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the invitation ticket is "
+            f"{home.path} belongs to the mesh {mesh_id.hex()[:8]}, but the ticket is "
             f"for the mesh {ticket.mesh.hex()[:8]}",
             hint="ask a member of this node's mesh for a ticket: mesh invite",
         )
     if salvaged.meta.get(META_JOIN_SEED) == ticket.seed:
         raise UsageError(
-            "this invitation ticket was already used to admit this node's old key",
+            "this ticket was already used to admit this node's old key",
             hint="ask a member for a new ticket: mesh invite",
         )
     return mesh_id

@@ -100,14 +100,14 @@ def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False)
     interrupted repair.
 
     Args:
-        home: The node's data directory. The old files are kept next to the new ones.
+        home: The node's home. The old files are kept next to the new ones.
         accept_absent: Resume writing after one peer has reported, for a mesh in which some peers
             never return. If one of those has more of this node's log, the log forks: it gets two
             different entries at one position.
         alone: Resume writing without any report, for the last node of a mesh. Same risk.
 
     Raises:
-        HomeInUse: A process is using the data directory.
+        HomeInUse: A process is using the home.
         Precondition: Even the mesh's first log entry is unreadable; nothing is changed.
         StorageError: The disk failed, or the database is from a newer version.
     """

@@ -1,5 +1,5 @@
 """
-Restore of a node's data directory from a backup, without forking the node's log.
+Restore of a node's home from a backup, without forking the node's log.
 
 The restored node has the original's key, but the original's log may have grown since the backup, so
 a new entry could take a position that is already used. The node is therefore treated as repaired
@@ -69,7 +69,7 @@ def restore_home(
     source: Path, home_path: Path, wall_ms: int, *, passphrase_file: Path | None = None
 ) -> RestoreResult:
     """
-    Create a node's data directory at *home_path* from the backup file *source*.
+    Create a node's home at *home_path* from the backup file *source*.
 
     Everything is built and verified in a staging folder. The node's key is moved into place last,
     so an interrupted restore does not leave a directory from which a node could start.

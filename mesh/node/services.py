@@ -22,7 +22,7 @@ class Services:
         self._closing = ExitStack()
 
     def on_close(self, callback: Callable[[], None]) -> None:
-        """Register *callback* to run as the node closes, before its data directory is unlocked."""
+        """Register *callback* to run as the node closes, before its home is unlocked."""
         self._closing.callback(callback)
 
     def close(self) -> None:

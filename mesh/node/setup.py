@@ -1,5 +1,5 @@
 """
-Creation of a node's data directory (home), for a new mesh or to join an existing one.
+Creation of a node's home, for a new mesh or to join an existing one.
 
 Both are complete on disk before anything is sent, and both can be repeated after a crash, reusing
 what already exists. A member that retries presents the same bytes: two different grants at one
@@ -44,15 +44,15 @@ _ADDRESSES_BYTES_MAX: Final = 16 * 1024
 
 
 class OtherTicket(Conflict):
-    """The error when a data directory is already joining this mesh with a different invitation."""
+    """The home is already joining this mesh with a different ticket."""
 
 
 @frozen
 class CreatedHome:
     """
-    The path and identity of a node's newly created data directory.
+    The path and identity of a node's newly created home.
 
-    If the directory held an unused mesh that was deleted to make way, *replaced* is its name.
+    If the home held an unused mesh that was deleted to make way, *replaced* is its name.
     """
 
     home: Path
@@ -69,7 +69,7 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
     Create a new mesh with this node as its first member, whose key is the root of all permissions.
 
     Args:
-        home_path: The node's data directory, which must not contain a mesh yet. A key left by an
+        home_path: The node's home, which must not contain a mesh yet. A key left by an
             interrupted attempt is reused.
         name: The mesh's name, at most 64 bytes; it is permanent and visible to all members.
         wall_ms: The current time.
@@ -103,7 +103,7 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
 
 def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> CreatedHome:
     """
-    Set up a data directory for joining a mesh with an invitation (ticket), without connecting yet.
+    Set up a home for joining a mesh with a ticket, without connecting yet.
 
     This creates the node's key and its signed membership grant. A second call with the same ticket
     updates only the peer addresses. A mesh that was created in this directory but never used is
@@ -132,7 +132,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
             records += member_records(ticket, facts, grant, store.last_n() + 1, name=name)
         elif store.meta(META_JOIN_SEED) not in (None, ticket.seed):
             raise OtherTicket(
-                f"{home.path} is already joining this mesh with another invitation ticket",
+                f"{home.path} is already joining this mesh with another ticket",
                 hint="start it (`mesh up`) to use that ticket, or join from another --home",
             )
         store.commit(records)
@@ -142,7 +142,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
 
 def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: int) -> str:
     """
-    Delete a mesh that was created in this data directory but never used, so as to join another.
+    Delete a mesh that was created in this home but never used, so as to join another.
 
     Return its name, or "" if there is no other mesh. Raise Conflict if that mesh has any data or
     was joined rather than created here.
@@ -155,9 +155,9 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
         is_founder = store.meta(META_JOIN_SEED) is None
         if not is_founder or len(list(islice(store.entries(), 2))) > 1 or store.pending():
             raise Conflict(
-                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, but the invitation "
-                f"ticket is for the mesh {ticket.mesh.hex()[:8]}",
-                hint="choose another --home; each data directory belongs to one mesh",
+                f"{home.path} belongs to the mesh {existing_mesh.hex()[:8]}, but the ticket is for "
+                f"the mesh {ticket.mesh.hex()[:8]}",
+                hint="choose another --home; each home belongs to one mesh",
             )
         name = (store.meta(META_MESH_NAME) or existing_mesh.hex()[:8].encode()).decode()
     # Check this first, so that an unusable ticket deletes nothing.
@@ -172,7 +172,7 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
 
 
 def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
-    """Parse an invitation (ticket) and verify its chain of signed grants, or raise UsageError."""
+    """Parse a ticket and verify its chain of signed grants, or raise UsageError."""
     try:
         ticket = decode_ticket(text)
         return ticket, verify_ticket(ticket)
@@ -183,10 +183,10 @@ def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:
 
 
 def refuse_expired(facts: TicketFacts, wall_ms: int) -> None:
-    """Raise `Precondition` if an invitation (ticket) has expired by the time *wall_ms*."""
+    """Raise `Precondition` if a ticket has expired by the time *wall_ms*."""
     if facts.exp_ms <= wall_ms:
         raise Precondition(
-            f"the invitation ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
+            f"the ticket expired {(wall_ms - facts.exp_ms) // 1000} s ago",
             hint="ask for a new one; if it should still be valid, check this machine's clock",
         )
 
@@ -233,7 +233,7 @@ def read_chain(data: bytes | None) -> tuple[bytes, ...]:
 
 
 def read_addresses(data: bytes | None) -> tuple[Address, ...]:
-    """Decode the stored peer addresses from this node's invitation; empty if absent or damaged."""
+    """Decode the stored peer addresses from this node's ticket; empty if absent or damaged."""
     try:
         value = decode(data or b"", size_max=_ADDRESSES_BYTES_MAX)
     except CodecError:

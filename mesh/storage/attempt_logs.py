@@ -29,12 +29,12 @@ LOG_NAME: Final = re.compile(rf"{FOLDER}/[a-z2-7]{{26}}/[0-9]{{1,18}}\.log")
 
 
 def log_path(home: Path, task: str, attempt: int) -> Path:
-    """Return the path of the output log for one run (attempt) of a task, given its full id."""
+    """Return the path of the output log for one attempt at a task, given its full id."""
     return home / FOLDER / task / f"{attempt}.log"
 
 
 def attempts_of(home: Path, task: str) -> list[int]:
-    """Return the numbers of a task's runs (attempts) whose output this node has, ascending."""
+    """Return the numbers of a task's attempts whose output this node has, ascending."""
     try:
         # This runs for each changed item, and a glob takes ten times as long.
         names = [entry.name for entry in os.scandir(f"{home}/{FOLDER}/{task}")]

@@ -96,7 +96,7 @@ def export_log(log: Log, after: int, until: int) -> Iterator[bytes]:
     """
     Yield log entries in (*after*, *until*] as chunks for a new member.
 
-    They are followed by the index of which entries affect which tree items.
+    They are followed by the index of which entries affect which items.
     """
     while after < until:
         row = log.row_at(after + 1)

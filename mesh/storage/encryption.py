@@ -31,7 +31,7 @@ _AT_FDCWD, _RENAME_EXCHANGE = -100, 2
 
 def staging_folder(home: Home) -> Path:
     """
-    Return the temporary folder used while a node's data directory is being encrypted.
+    Return the temporary folder used while a node's home is being encrypted.
 
     It first contains the encrypted copy and, after the swap, the plaintext to be deleted.
     """
@@ -40,10 +40,10 @@ def staging_folder(home: Home) -> Path:
 
 def encrypt(home: Home, passphrase: bytes) -> None:
     """
-    Encrypt a node's data directory, or an empty one for a future node, and leave it unlocked.
+    Encrypt a node's home, or an empty one for a future node, and leave it unlocked.
 
-    If interrupted at any point, the directory is intact, either plain or encrypted, and a second
-    call finishes the work.
+    If interrupted at any point, the home is intact, either plain or encrypted, and a second call
+    finishes the work.
 
     Raises:
         Precondition: The file system does not support it, or the folder has unrelated contents.
@@ -100,7 +100,7 @@ def _begin(staging: Path, key: bytes) -> None:
         raise Precondition(
             f"the file system of {staging.parent} does not encrypt folders",
             hint="on ext4, run `sudo tune2fs -O encrypt DEVICE` (`df` names the device); "
-            "on other file systems, put the data directory on an encrypted disk",
+            "on other file systems, put the home on an encrypted disk",
         ) from error
 
 
@@ -133,7 +133,7 @@ def _store_key(folder: Path, key: bytes, passphrase: bytes) -> None:
 
 def state(home: Home) -> str:
     """
-    Return a data directory's encryption state: "off", "locked", "unlocked" or "locking".
+    Return a home's encryption state: "off", "locked", "unlocked" or "locking".
 
     Raises HomeMissing for an unencrypted folder that contains no node.
     """
@@ -144,7 +144,7 @@ def state(home: Home) -> str:
 
 
 def require_encrypted(home: Home) -> None:
-    """Raise HomeMissing or Precondition unless this program encrypted the data directory."""
+    """Raise HomeMissing or Precondition unless this program encrypted the home."""
     if state(home) == fscrypt.OFF:
         raise Precondition(f"{home.path} is not encrypted", hint="encrypt it: mesh encryption on")
     if _ATTRIBUTE not in os.listxattr(home.path):
@@ -166,7 +166,7 @@ def _key(home: Home, passphrase: bytes) -> bytes:
 
 def unlock(home: Home, passphrase: bytes) -> None:
     """
-    Make an encrypted data directory readable until it is locked or the machine restarts.
+    Make an encrypted home readable until it is locked or the machine restarts.
 
     Raises Denied for a wrong passphrase, or Precondition if this program did not encrypt it.
     """
@@ -175,7 +175,7 @@ def unlock(home: Home, passphrase: bytes) -> None:
 
 def change_passphrase(home: Home, *, old: bytes, new: bytes) -> None:
     """
-    Change an encrypted data directory's passphrase without rewriting any file.
+    Change an encrypted home's passphrase without rewriting any file.
 
     Raises Denied if *old* is wrong, or Precondition if this program did not encrypt it.
     """
@@ -184,7 +184,7 @@ def change_passphrase(home: Home, *, old: bytes, new: bytes) -> None:
 
 def lock(home: Home) -> None:
     """
-    Make an encrypted data directory unreadable, by removing its key from the kernel.
+    Make an encrypted home unreadable, by removing its key from the kernel.
 
     Raises:
         Precondition: It is not encrypted.

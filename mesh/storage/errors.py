@@ -10,31 +10,31 @@ from mesh.core.errors import Conflict, NotFound, Precondition, StorageError
 
 
 class HomeMissing(NotFound):
-    """The data directory (home) has not been initialized: it has no node key."""
+    """The home has not been initialized: it has no node key."""
 
     code = "no_home"
 
 
 class HomeExists(Conflict):
-    """The data directory (home) already has a node's key, which is never overwritten."""
+    """The home already has a node's key, which is never overwritten."""
 
     code = "home_exists"
 
 
 class HomeInUse(Conflict):
-    """Another process is using this data directory. Running one node twice would fork its log."""
+    """Another process is using this home. Running one node twice would fork its log."""
 
     code = "home_in_use"
 
 
 class HomeRefused(Precondition):
-    """The data directory (home) is inaccessible, or other users could read or change it."""
+    """The home is inaccessible, or other users could read or change it."""
 
     code = "home_refused"
 
 
 class HomeLocked(HomeRefused):
-    """The data directory (home) is encrypted and has not been unlocked."""
+    """The home is encrypted and has not been unlocked."""
 
     code = "home_locked"
 

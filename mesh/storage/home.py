@@ -33,7 +33,7 @@ _LOCK_BYTES_MAX: Final = 32
 
 
 def default_home() -> Path:
-    """Return the default data directory: `MESH_HOME`, else one in the user's data folder."""
+    """Return the default home: `MESH_HOME`, else one in the user's data folder."""
     configured = os.environ.get("MESH_HOME")
     if configured:
         return Path(configured)
@@ -55,7 +55,7 @@ def _user_folder() -> Path:
 
 
 class HomeLock:
-    """An exclusive file lock on a node's data directory, released whenever the process ends."""
+    """An exclusive file lock on a node's home, released whenever the process ends."""
 
     __slots__ = ("__weakref__", "_handle")
 
@@ -103,7 +103,7 @@ os.register_at_fork(after_in_child=_release_locks)
 
 class Home:
     """
-    A node's data directory, with its key, database and socket.
+    A node's home, with its key, database and socket.
 
     The constructor does not validate the directory; `open` and `create` do.
     """
@@ -111,7 +111,7 @@ class Home:
     __slots__ = ("path",)
 
     def __init__(self, path: Path) -> None:
-        """Resolve the data directory's path. Raises HomeRefused on failure, as for a link loop."""
+        """Resolve the home's path. Raises HomeRefused on failure, as for a link loop."""
         try:
             # The socket's location is derived from the path, so the path must be canonical.
             self.path = path.expanduser().resolve()
@@ -127,7 +127,7 @@ class Home:
     @classmethod
     def create(cls, path: Path) -> Home:
         """
-        Create a data directory (mode 0700) with a new node key in it.
+        Create a home (mode 0700) with a new node key in it.
 
         Raises:
             HomeExists: The folder already contains a node. Nothing is changed.
@@ -148,7 +148,7 @@ class Home:
     @classmethod
     def prepare(cls, path: Path) -> Home:
         """
-        Create an empty data directory (mode 0700) if it does not exist, without a node key.
+        Create an empty home (mode 0700) if it does not exist, without a node key.
 
         Raises:
             HomeRefused: The folder exists and is not private to this user.
@@ -173,7 +173,7 @@ class Home:
     @classmethod
     def open(cls, path: Path) -> Home:
         """
-        Open an existing node's data directory, checking that it is private.
+        Open an existing node's home, checking that it is private.
 
         Raises:
             HomeMissing: The folder contains no node.
@@ -182,7 +182,7 @@ class Home:
         home = cls(path)
         if not home.exists:
             raise HomeMissing(
-                f"the data directory {home.path} has no node",
+                f"the home {home.path} has no node",
                 hint="run `mesh init` for a new mesh or `mesh join`, or choose another --home",
             )
         _refuse_exposed_folder(home.path)
@@ -191,7 +191,7 @@ class Home:
     @property
     def exists(self) -> bool:
         """
-        Whether the data directory has been initialized, that is, its key file exists.
+        Whether the home has been initialized, that is, its key file exists.
 
         Raises:
             HomeRefused: The folder is inaccessible.
@@ -234,8 +234,8 @@ class Home:
         """
         The path of the node's Unix socket, `run/node.sock`, within the OS length limit.
 
-        If the data directory's path is too long, this goes through a symlink in /tmp. It depends
-        only on that path, not on the caller's environment.
+        If the home's path is too long, this goes through a symlink in /tmp. It depends only on that
+        path, not on the caller's environment.
         """
         inside = self._run_path / "node.sock"
         return inside if self._is_short else self._short_folder / self._hashed / "node.sock"
@@ -273,7 +273,7 @@ class Home:
             (self._short_folder / self._hashed).symlink_to(self._run_path)
 
     def _legacy_sockets(self) -> list[Path]:
-        """Return where version 0.1 put the node's socket if the data directory's path was long."""
+        """Return where version 0.1 put the node's socket if the home's path was long."""
         runtime = (os.environ.get("XDG_RUNTIME_DIR", ""), f"/run/user/{os.geteuid()}")
         folders = [Path(candidate) / NAME for candidate in runtime if Path(candidate).is_absolute()]
         return [folder / f"{self._hashed}.sock" for folder in (*folders, self._short_folder)]
@@ -331,7 +331,7 @@ class Home:
 
     def lock(self) -> HomeLock:
         """
-        Lock the data directory against other processes, until release or exit.
+        Lock the home against other processes, until release or exit.
 
         Forked children do not keep the lock.
 
@@ -358,11 +358,11 @@ class Home:
             ) from error
         except OSError as error:
             os.close(handle)
-            raise _folder_error(self.lock_path, "lock the data directory", error) from error
+            raise _folder_error(self.lock_path, "lock the home", error) from error
         return HomeLock(handle)
 
     def keep(self, lock: HomeLock) -> None:
-        """Keep the data directory's *lock* until exit; later `lock` calls here share it."""
+        """Keep the home's *lock* until exit; later `lock` calls here share it."""
         _record_holder(lock.fileno())
         _PROCESS_LOCKS[self.path] = lock
 

@@ -57,7 +57,7 @@ def create_key(path: Path) -> bytes:
     """
     Generate a node's private key, and write it durably to *path*.
 
-    The caller must hold the lock on the data directory.
+    The caller must hold the lock on the home.
 
     Returns:
         The Ed25519 seed.

@@ -205,7 +205,7 @@ def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> 
 
 def _read_chain(salvaged: Salvage) -> None:
     """
-    Add the log entries that came with the node's invitation ticket to the salvaged ones.
+    Add the log entries that came with the node's ticket to the salvaged ones.
 
     They are stored outside the log table, and include the mesh's first entry.
     """

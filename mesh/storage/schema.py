@@ -301,7 +301,7 @@ def open_reader(path: Path) -> sqlite3.Connection:
 def _no_shared_memory(path: Path) -> DatabaseRefused:
     return DatabaseRefused(
         f"{path}: the file system has no shared memory for a write-ahead log",
-        hint="put the data directory on a local disk: --home or MESH_HOME",
+        hint="put the home on a local disk: --home or MESH_HOME",
     )
 
 

@@ -380,7 +380,7 @@ def copy_database(source_path: Path, path: Path) -> None:
     """
     Write a consistent, owner-only copy of the database *source_path* to the new file *path*.
 
-    This process must have the source open, or hold the lock on its data directory.
+    This process must have the source open, or hold the lock on its home.
     """
     try:
         flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC

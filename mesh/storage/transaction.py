@@ -63,7 +63,7 @@ class Transaction:
         """
         Prepare to write on *connection*, whose transaction the caller has begun.
 
-        *keys* caches the integer row keys of tree items. The caller clears it after a rollback.
+        *keys* caches the integer row keys of items. The caller clears it after a rollback.
         """
         self._connection = connection
         if len(keys) > KEYS_MAX:

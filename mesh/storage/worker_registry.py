@@ -54,7 +54,7 @@ class Registration(NamedTuple):
 
 
 def registrations(home: Path) -> list[Registration]:
-    """Return the workers registered in a data directory, including killed ones not removed."""
+    """Return the workers registered in a home, including killed ones not removed."""
     processes = {read_process(path.stem) for path in (home / FOLDER).glob("*")}
     return [Registration(home, process) for process in sorted(filter(None, processes))]
 

@@ -29,7 +29,7 @@ _DETAILS_MS: Final = 1_500
 
 @frozen
 class Nearby:
-    """A network (mesh) found by mDNS: a hash of its id, its name, and how many members answered."""
+    """A mesh found by mDNS: a hash of its id, its name, and how many members answered."""
 
     tag: str
     name: str

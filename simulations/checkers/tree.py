@@ -54,7 +54,7 @@ class Tree(Checker):
                 self._follow(host, node, done)
                 self.checks += 1
                 parent = store.tree.parent(node)
-                assert parent is not None, "an existing tree item has no parent"
+                assert parent is not None, "an existing item has no parent"
                 if node not in store.tree.family(parent):
                     self.fail(host, f"item {node.hex()[:8]} is not listed under its parent")
             parents = {store.tree.parent(node) for node in store.origins}
@@ -75,7 +75,7 @@ class Tree(Checker):
                 )
                 self.checks += 1
                 if sort_keys != sorted(sort_keys):
-                    self.fail(host, "the children of a tree item are not sorted by position")
+                    self.fail(host, "the children of an item are not sorted by position")
 
     def _follow(self, host: Host, node: WorknodeId, done: dict[WorknodeId, None]) -> None:
         """

@@ -36,7 +36,7 @@ def in_shell(machine: Machine, command: str) -> subprocess.CompletedProcess[str]
 @pytest.mark.full
 def test_closed_stdin_is_treated_as_empty(founded: Machine) -> None:
     run = in_shell(founded, "mesh join - --home /nowhere <&-; echo $?")
-    assert run.stdout == "2\n" and run.stderr.startswith("mesh: no invitation ticket")
+    assert run.stdout == "2\n" and run.stderr.startswith("mesh: no ticket")
     run = in_shell(founded, "mesh import beads - <&-; mesh create Empty --file - <&-")
     assert run.returncode == 0 and "0 created" in run.stdout and "Empty" in run.stdout, run
 

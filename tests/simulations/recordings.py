@@ -16,7 +16,7 @@ def play_recording(home: Path, record: Path, *, scratch: Path) -> Playback:
     """
     Replay a real node's recorded inputs on a simulated host, and compare the behaviour.
 
-    *record* is the recording's folder, and *home* the data directory of the node that made it.
+    *record* is the recording's folder, and *home* that of the node that made it.
     """
     database = scratch / f"{record.name}.db"
     database.write_bytes((record / DATABASE).read_bytes())

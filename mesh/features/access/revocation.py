@@ -221,7 +221,7 @@ def _removed_members(context: Context, plans: list[RevocationPlan]) -> list[Memb
     """
     Return the nodes that these revocations would remove from the mesh.
 
-    That includes nodes whose membership derives from an invitation by a revoked node.
+    That includes nodes whose membership derives from a ticket from a revoked node.
     """
     ledger, label = context.node.replica.entry_store.ledger, context.labels()
     revoked = {grant for plan in plans for grant in plan.grants}

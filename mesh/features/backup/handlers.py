@@ -25,7 +25,7 @@ class BackupResult(TypedDict):
 
 
 async def backup(context: Context, args: BackupArgs) -> BackupResult:
-    """Back up the node's data directory to a new archive, at an absolute path on its machine."""
+    """Back up the node's home to a new archive, at an absolute path on its machine."""
     target = Path(args["file"])
     if not target.is_absolute():
         raise UsageError(

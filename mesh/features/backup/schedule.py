@@ -31,7 +31,7 @@ async def back_up_hourly(
     node: Node, folder: Path, passphrase_file: Callable[[], str] = str
 ) -> None:
     """
-    Back up the node's data directory to *folder* every hour, until cancelled.
+    Back up the node's home to *folder* every hour, until cancelled.
 
     *passphrase_file* is a function that returns the path of the file with the encryption
     passphrase, or "" for no encryption.

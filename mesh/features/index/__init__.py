@@ -1,5 +1,5 @@
 """
-The search index: one SQLite row per tree item, for the queries that span finished tasks.
+The search index: one SQLite row per item, for the queries that span finished tasks.
 
 Finished tasks are not kept in memory, and reading one from the store takes half a millisecond.
 Search, listings, reports and metrics therefore read `index.db`, which is derived from the replica

@@ -39,7 +39,7 @@ class Checkpoint(NamedTuple):
     waiting: tuple[int, ...]
     #: Items that were indexed with buffered writes, which can be dropped without a log entry.
     overlaid: tuple[WorknodeId, ...]
-    #: The timestamp of each custom item type's definition.
+    #: The timestamp of each custom kind's definition.
     kinds: tuple[tuple[str, int], ...]
 
     @classmethod
@@ -109,7 +109,7 @@ def global_digest(replica: Replica) -> bytes:
 
 
 def kinds_of(replica: Replica) -> tuple[tuple[str, int], ...]:
-    """Return the name and definition timestamp of each custom item type (kind) in the mesh."""
+    """Return the name and definition timestamp of each custom kind in the mesh."""
     record = replica.store.worknodes.get(replica.store.root)
     return tuple(
         (name.removeprefix(KIND_PREFIX), cell.hlc)

@@ -1,4 +1,4 @@
-"""The data that the search index stores about one tree item. Redacted secrets are left out."""
+"""The data that the search index stores about one item. Redacted secrets are left out."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ class Completion(NamedTuple):
 
 @define
 class Item:
-    """The search index's data for one task or other tree item: its columns and searchable text."""
+    """The search index's data for one item: its columns and searchable text."""
 
     parent: WorknodeId | None
     #: The parent, or for an archived Worknode the one that it had before.
@@ -167,7 +167,7 @@ class ItemReader:
         self._secrets = secrets_of(replica)
 
     def read(self, node: WorknodeId) -> Item:
-        """Extract the search index row of the tree item *node*, which may be archived."""
+        """Extract the search index row of the item *node*, which may be archived."""
         store, reader = self._replica.store, read_fields(self._replica, node)
         record, creation = store.worknodes.get(node), store.creation(node)
         name, parent = kind_of(store, node), store.parent(node)

@@ -159,7 +159,7 @@ async def visit(
 
 
 class Listing:
-    """A compact list of tree items as (depth, id) pairs, which takes 20 bytes per item."""
+    """A compact list of items as (depth, id) pairs, which takes 20 bytes per item."""
 
     def __init__(self) -> None:
         self._packed = bytearray()

@@ -68,7 +68,7 @@ class Segment(TypedDict):
 
 class RoleView(TypedDict):
     """
-    The one node that may merge into a git branch (the lander), and the branch's history.
+    The one node that may land on a target, and the target's history.
 
     Landers share the history with peers as git bundles: `segments` lists the current lander's, and
     `superseded` those of earlier ones. `superseded_writes` counts the updates made by earlier

@@ -89,12 +89,12 @@ def test_the_ticket_may_come_from_a_file_or_the_environment(
 
 def test_the_ticket_may_come_through_a_pipe(machine: Make) -> None:
     error = machine("two").fails(2, "join", *LOOPBACK_ONLY, stdin="wnjoinmistyped")
-    assert "no invitation ticket" not in error["message"], "it was read"
+    assert "no ticket" not in error["message"], "it was read"
 
 
 def test_non_interactive_join_needs_a_ticket(machine: Make) -> None:
     error = machine("two").fails(2, "join")
-    assert "no invitation ticket" in error["message"] and "mesh invite" in error["hint"]
+    assert "no ticket" in error["message"] and "mesh invite" in error["hint"]
 
 
 def test_a_mistyped_ticket_leaves_nothing_behind(running: Machine, machine: Make) -> None:

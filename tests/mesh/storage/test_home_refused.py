@@ -229,7 +229,7 @@ def test_lock_is_released_after_a_disk_error(tmp_path: Path) -> None:
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
     assert not isinstance(caught.value, HomeInUse)
-    assert caught.value.message.startswith(f"{home.lock_path}: cannot lock the data directory: ")
+    assert caught.value.message.startswith(f"{home.lock_path}: cannot lock the home: ")
     assert "its disk has space" in caught.value.hint
     with home.lock():
         assert home.lock_path.read_text() == f"{os.getpid()}\n"

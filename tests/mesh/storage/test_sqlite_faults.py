@@ -123,7 +123,7 @@ def test_a_file_system_without_shared_memory_is_refused(
         with pytest.raises(StorageError, match="has no shared memory") as caught:
             SqliteStore(path)
     assert str(path) in caught.value.message
-    assert caught.value.hint == "put the data directory on a local disk: --home or MESH_HOME"
+    assert caught.value.hint == "put the home on a local disk: --home or MESH_HOME"
     assert [file.name for file in path.parent.iterdir()] == ["mesh.db"], "no lock is left"
     with SqliteStore(path) as store:
         store.commit(ONE_OF_EACH)
