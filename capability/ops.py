@@ -73,7 +73,7 @@ OP_RESULT: Final = 11
 OP_EMIT: Final = 12
 OP_ATTEST: Final = 13
 
-#: Ops that keep the time at which they were made. The others get their timestamp at signing.
+#: *Loose* ops keep the time at which they were made. The others get their timestamp at signing.
 LOOSE: Final = frozenset({OP_REGISTER, OP_MULTI_VALUE, OP_ADD, OP_REMOVE, OP_INCREMENT, OP_APPEND})
 STRICT: Final = frozenset({OP_CREATE, OP_MOVE, OP_CLAIM, OP_RELEASE, OP_RESULT, OP_ATTEST})
 

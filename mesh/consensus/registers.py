@@ -84,7 +84,7 @@ class Change:
 
 
 @frozen
-class Outcome:
+class ChangeResult:
     """The value after a change, and whether the change was made, now or on an earlier try."""
 
     current: Register
@@ -102,7 +102,7 @@ class Registers:
     known: dict[bytes, Register] = field(factory=dict)
     evicted: dict[bytes, int] = field(factory=dict)
 
-    def apply(self, index: int, change: Change) -> Outcome | None:
+    def apply(self, index: int, change: Change) -> ChangeResult | None:
         """Apply decision *index*. Return None if there is no room or the outcome is unknown."""
         for item in change.ended:
             if item.lot in self.known and self.known[item.lot].index == item.index:
@@ -120,10 +120,10 @@ class Registers:
                 return None
             change_ids: tuple[ChangeId, ...] = ()
         elif any(item.digest == change_id for item in current.change_ids):
-            return Outcome(current, is_applied=True)
+            return ChangeResult(current, is_applied=True)
         elif request.after != current.index:
             is_lost = request.is_retry and self._is_forgotten(current, request.after)
-            return None if is_lost else Outcome(current, is_applied=False)
+            return None if is_lost else ChangeResult(current, is_applied=False)
         else:
             change_ids = current.change_ids[1 - CHANGE_IDS_MAX :]
             del self.known[key]
@@ -132,7 +132,7 @@ class Registers:
             index, change.author, request, (*change_ids, ChangeId(index, change_id))
         )
         self.known[key] = register
-        return Outcome(register, is_applied=True)
+        return ChangeResult(register, is_applied=True)
 
     def copy(self) -> Registers:
         """Return an independent copy."""

@@ -56,7 +56,7 @@ from mesh.gossip.limits import HELLO_BYTES_MAX
 from mesh.gossip.membership import Membership
 from mesh.gossip.messages import Clock, Entries, Goodbye, GoodbyeCode, Hello, Push, Rows
 from mesh.gossip.reconcile import ForkFound, Reconcile
-from mesh.replica.admission import Outcome
+from mesh.replica.admission import Admitted
 from mesh.replica.authority.requests import issue
 from mesh.replica.replica import Replica
 
@@ -374,7 +374,7 @@ class Engine:
 
     def _ingest(
         self, batch: Sequence[bytes], now: Now, link: int | None, hops: int | None = None
-    ) -> tuple[Outcome, list[Effect]]:
+    ) -> tuple[Admitted, list[Effect]]:
         """Pass entries to the replica and broadcast those that it accepts."""
         outcome, effects, violation = self.replica.receive(batch, now)
         if outcome.stored or outcome.new_positions:

@@ -16,7 +16,7 @@ The machines perform no I/O, and see the replica only through `mesh.core.ports.R
 
 from mesh.gossip.broadcast import Broadcast, LinkPush, TreeMessage
 from mesh.gossip.membership import Membership, PeerView
-from mesh.gossip.reconcile import ForkFound, LinkSync, Outcome, Reconcile
+from mesh.gossip.reconcile import ForkFound, LinkSync, Reconcile, Reconciled
 
 __all__ = [
     "Broadcast",
@@ -24,8 +24,8 @@ __all__ = [
     "LinkPush",
     "LinkSync",
     "Membership",
-    "Outcome",
     "PeerView",
     "Reconcile",
+    "Reconciled",
     "TreeMessage",
 ]

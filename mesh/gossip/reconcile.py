@@ -7,13 +7,13 @@ proofs follow, then entry ranges, authority before data, in windows of `WINDOW_B
 flight per link. Finally the roots are compared again, so "in sync" always rests on exchanged
 digests. The protocol is symmetric: if both sides start at once, both exchanges are answered.
 
-The engine drives it as follows. Each method returns effects or an `Outcome`.
+The engine drives it as follows. Each method returns effects or an `Reconciled`.
 
 - `link_ready` after the peer's hello is accepted, and `link_closed` when the link closes.
 - `handle(link, message, now)` for every message except hello, goodbye and push. Pass
-  `Outcome.entries` to the replica and call `entries_done` in the same step, even if none was
-  stored. Verify `Outcome.forks`, pass them to the replica and call `forks_done` in the same step,
-  even if they were rejected; it notifies all links.
+  `Reconciled.entries` to the replica and call `entries_done` in the same step, even if none was
+  stored. Verify `Reconciled.forks`, pass them to the replica and call `forks_done` in the same
+  step, even if they were rejected; it notifies all links.
 - After a push: `gap` for an entry with missing predecessors, `entries_done` for entries whose
   predecessor differs from the local one, and `proof_stored` if the replica itself saw a fork.
 - `frontier_changed` after a step that changed a frontier row.
@@ -58,11 +58,11 @@ from mesh.gossip.ranges import LaneKey
 from mesh.gossip.serve import fork_proof
 from mesh.gossip.session import LinkSync, Session
 
-__all__ = ["ForkFound", "LinkSync", "Outcome", "Reconcile"]
+__all__ = ["ForkFound", "LinkSync", "Reconcile", "Reconciled"]
 
 
 @frozen
-class Outcome:
+class Reconciled:
     """The result of a message: effects, entries to ingest, and fork proofs still to verify."""
 
     effects: list[Effect]
@@ -155,34 +155,34 @@ class Reconcile:
 
     # Messages
 
-    def handle(self, link: int, message: object, now: Now) -> Outcome:
+    def handle(self, link: int, message: object, now: Now) -> Reconciled:
         """Handle one message. Unsolicited ones and those on unready links are ignored."""
         session = self._session(link)
         if session is None:
-            return Outcome([])
+            return Reconciled([])
         match message:
             case Entries(request, entries):
                 windows = session.window, session.fetch
                 is_requested = any(
                     window is not None and window.request == request for window in windows
                 )
-                return Outcome([], entries=entries if is_requested else ())
+                return Reconciled([], entries=entries if is_requested else ())
             case Headers():
                 effects, fork = self._pull.on_headers(session, message, now)
                 if fork is not None:
                     # The session continues in `forks_done`, once the proof is verified.
-                    return Outcome(effects, forks=(fork,))
-                return Outcome(effects + self._resume(session, now))
+                    return Reconciled(effects, forks=(fork,))
+                return Reconciled(effects + self._resume(session, now))
             case Rows():
                 proofs, response = self._comparison.on_rows(session, message, now)
                 requests = self._pull.send_requests(session, now) if session.busy else []
                 effects = [*proofs, *requests, *response]
-                return Outcome(effects + self._resume(session, now))
+                return Reconciled(effects + self._resume(session, now))
             case ForkProof(first, second):
                 return self._on_fork_proof(session, first, second)
             case _:
                 effects = self._compare_or_serve(session, message, now)
-                return Outcome(effects + self._resume(session, now))
+                return Reconciled(effects + self._resume(session, now))
 
     def _compare_or_serve(self, session: Session, message: object, now: Now) -> list[Effect]:
         match message:
@@ -199,13 +199,13 @@ class Reconcile:
 
     def _on_fork_proof(
         self, session: Session, first: SignedHeader, second: SignedHeader
-    ) -> Outcome:
+    ) -> Reconciled:
         header = first.header
         proof = proof_digest((first.id, second.id))
         session.mark_proof_known((header.lane, header.author), proof)
         if self._replica.row(header.author, header.lane).proof == proof:
-            return Outcome([])
-        return Outcome([], forks=(ForkFound(first, second),))
+            return Reconciled([])
+        return Reconciled([], forks=(ForkFound(first, second),))
 
     def entries_done(
         self,

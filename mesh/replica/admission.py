@@ -54,7 +54,7 @@ class Refusal:
 
 
 @define
-class Outcome:
+class Admitted:
     """The result of admitting one batch of entries."""
 
     stored: list[Entry] = field(factory=list)
@@ -109,7 +109,7 @@ class Admission:
     )
     refusals: list[Refusal] = field(factory=list)
 
-    def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Outcome:
+    def receive(self, batch: Sequence[bytes], *, wall_ms: int) -> Admitted:
         """
         Verify and store a peer's encoded entries, which may be unordered or duplicated.
 
@@ -136,14 +136,14 @@ class Admission:
                 raise BadEntry(str(error), outcome) from error
         return outcome
 
-    def receive_proof(self, first: SignedHeader, second: SignedHeader) -> Outcome:
+    def receive_proof(self, first: SignedHeader, second: SignedHeader) -> Admitted:
         """
         Verify and store proof that a log forked: two signed headers for the same position.
 
         Raises:
             ProtocolViolation: The headers do not conflict, or a signature is invalid.
         """
-        outcome = Outcome()
+        outcome = Admitted()
         try:
             self.verifier.check(first, self.mesh_id)
             self.verifier.check(second, self.mesh_id)
@@ -157,7 +157,7 @@ class Admission:
             self._note_earlier_fork(first, outcome)
         return outcome
 
-    def _note_earlier_fork(self, signed: SignedHeader, outcome: Outcome) -> None:
+    def _note_earlier_fork(self, signed: SignedHeader, outcome: Admitted) -> None:
         """
         Note an earlier fork if the predecessor of a proof's header *signed* is not the stored one.
 
@@ -179,13 +179,13 @@ class Admission:
             or entry.id in self.waiting.entries
         )
 
-    def admit_new_authors(self, *, wall_ms: int) -> Outcome:
+    def admit_new_authors(self, *, wall_ms: int) -> Admitted:
         """Retry entries that were buffered for lack of a grant, if it has since arrived."""
-        outcome = Outcome()
+        outcome = Admitted()
         self._admit(self._take_new_authors(), outcome, wall_ms)
         return outcome
 
-    def _admit(self, queue: list[Entry], outcome: Outcome, wall_ms: int) -> None:
+    def _admit(self, queue: list[Entry], outcome: Admitted, wall_ms: int) -> None:
         while queue:
             item = queue.pop()
             if self._place(item, outcome, wall_ms):
@@ -208,7 +208,7 @@ class Admission:
         waiting = self.deferred.at(key, entry.header.seq + 1)
         return [self.deferred.take(entry_id) for entry_id in waiting]
 
-    def _place(self, entry: Entry, outcome: Outcome, wall_ms: int) -> bool:
+    def _place(self, entry: Entry, outcome: Admitted, wall_ms: int) -> bool:
         """Store, buffer or reject one verified entry. Return whether it is newly stored."""
         header = entry.header
         key = (header.author, header.lane)
@@ -248,7 +248,7 @@ class Admission:
         lane = self.entry_store.ledger.lane(*key)
         return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
 
-    def refuse(self, entry: Entry, reason: str, outcome: Outcome) -> None:
+    def refuse(self, entry: Entry, reason: str, outcome: Admitted) -> None:
         """Report a permanently rejected entry."""
         refusal = Refusal(entry.header.author, entry.header.lane, entry.header.seq, reason)
         outcome.refused.append(refusal)
@@ -265,9 +265,9 @@ class BadEntry(ProtocolViolation):
 
     code = "bad_entry"
 
-    def __init__(self, message: str, outcome: Outcome) -> None:
+    def __init__(self, message: str, outcome: Admitted) -> None:
         super().__init__(message)
         self.outcome = outcome
 
 
-__all__ = ["Admission", "BadEntry", "FormError", "Outcome", "Refusal"]
+__all__ = ["Admission", "Admitted", "BadEntry", "FormError", "Refusal"]

@@ -29,7 +29,7 @@ from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEvents, PutMeta, PutProof, Record
-from mesh.replica.admission import Admission, BadEntry, Outcome
+from mesh.replica.admission import Admission, Admitted, BadEntry
 from mesh.replica.repair.recovery import DIVERGED_STORED, META_BLOCKED, Recovery, member_name
 from mesh.replica.repair.reissue import Reissue
 from mesh.replica.repair.startup_rows import StartupRows, load_rows
@@ -217,7 +217,7 @@ class Replica:
 
     # -- changing -------------------------------------------------------------------------------
 
-    def receive(self, batch: Sequence[bytes], now: Now) -> tuple[Outcome, list[Effect], str]:
+    def receive(self, batch: Sequence[bytes], now: Now) -> tuple[Admitted, list[Effect], str]:
         """Admit a peer's entries. Return the outcome, effects and any protocol violation."""
         assert self.writer.group is None, "no entry is applied while a write batch is open"
         offence = ""
@@ -229,7 +229,7 @@ class Replica:
 
     def receive_proof(
         self, first: SignedHeader, second: SignedHeader, now: Now
-    ) -> tuple[Outcome, list[Effect], str]:
+    ) -> tuple[Admitted, list[Effect], str]:
         """Verify and store a peer's proof that a log forked: two headers for the same position."""
         try:
             outcome = self.admission.receive_proof(first, second)
@@ -237,7 +237,7 @@ class Replica:
             return error.outcome, [], error.message
         return outcome, self._after_admission(outcome, now), ""
 
-    def _after_admission(self, outcome: Outcome, now: Now) -> list[Effect]:
+    def _after_admission(self, outcome: Admitted, now: Now) -> list[Effect]:
         effects: list[Effect] = []
         if outcome.own_branch and not self.writer.blocked:
             self._stop_writing(RESTORED)
@@ -260,7 +260,7 @@ class Replica:
             effects += self._pin_joins(now)
         return effects + self.finish()
 
-    def _proofs(self, outcome: Outcome) -> list[Record]:
+    def _proofs(self, outcome: Admitted) -> list[Record]:
         """Return records for the new fork proofs whose two entries are not both in the log."""
         records: list[Record] = []
         for author, lane in sorted(outcome.settled):

@@ -31,7 +31,7 @@ from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_check
 
 #: Worknode integer keys cached between commits. An estimate: 5 MB.
 KEYS_MAX: Final = 32_768
-#: Recent entries that keep individual rows, because they are read more often.
+#: Recent entries that stay *loose*, in individual rows, because they are read more often.
 LOOSE_ENTRIES_MIN: Final = 1_024
 #: Bundles made per commit, so that an old home is converted without long pauses.
 BUNDLES_AT_ONCE_MAX: Final = 2

@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
-    from mesh.features.query.listing import WorknodeRef
     from mesh.features.tasks.attempt_end import Finished
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.review import GateCheck
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
+    from mesh.worknode.names import WorknodeRef
 
 Args = Mapping[str, Any]
 

@@ -11,7 +11,7 @@ import base64
 import weakref
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, TypedDict
 
 from capability.ids import TRASH, WORKNODE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN
@@ -189,3 +189,20 @@ def path_info(replica: Readable, node: WorknodeId) -> PathInfo:
 def path_of(replica: Readable, node: WorknodeId) -> str:
     """Return an item's path: `/.trash/…` if archived, `/?/…` if an ancestor is unknown."""
     return path_info(replica, node).path
+
+
+class WorknodeRef(TypedDict):
+    """A reference to an item in a result: its id, short id and title."""
+
+    id: str
+    short: str
+    title: str
+
+
+def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
+    """Return the id, short id and title of an item, for a result."""
+    return {
+        "id": id_text(worknode_id),
+        "short": short_id(replica, worknode_id),
+        "title": title_of(replica, worknode_id),
+    }

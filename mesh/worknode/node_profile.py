@@ -8,7 +8,7 @@ created on first use.
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import Final
+from typing import Final, TypedDict
 
 from capability.ids import CLASS_OWN, CLASS_SHARED, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_SELF
@@ -48,3 +48,10 @@ def has_left(store: Store, author: NodeKey) -> bool:
     """Return whether a node has announced that it has permanently left the mesh."""
     cell = store.cell(profile_id(store.root, author), (NS_SELF, LEFT, REGISTER))
     return isinstance(cell, RegisterCell) and cell.value is not None
+
+
+class MemberRef(TypedDict):
+    """A reference to a member in a result: its public key and name."""
+
+    node_id: str
+    name: str

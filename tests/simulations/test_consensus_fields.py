@@ -8,7 +8,7 @@ from attrs import evolve
 from capability.ids import CLASS_OWN, own_key, worknode_id
 from capability.ops import NS_CONFIG
 from capability.permit import Voters
-from mesh.consensus.registers import Change, Outcome, Registers, key_of
+from mesh.consensus.registers import Change, ChangeResult, Registers, key_of
 from mesh.core.writes import Create, SetRegister
 from mesh.worknode.levels import LEVEL_PREFIX, Level
 from simulations.watch import Violation
@@ -87,7 +87,7 @@ def test_a_seeded_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug: voters accept every change, so a concurrent write is lost."""
     apply = Registers.apply
 
-    def apply_unconditionally(fields: Registers, index: int, change: Change) -> Outcome | None:
+    def apply_unconditionally(fields: Registers, index: int, change: Change) -> ChangeResult | None:
         known = fields.known.get(key_of(change.ask))
         after = 0 if known is None else known.index
         return apply(fields, index, evolve(change, ask=evolve(change.ask, after=after)))

@@ -25,7 +25,7 @@ from capability.ids import CLASS_SHARED, worknode_id
 from crdt.classes import define, field
 from mesh.api.bridge.rows import MESH_ROW_PREFIX, Source, Task, changed, digest
 from mesh.api.bridge.sharing import Divider, read_share, store_share
-from mesh.api.bridge.stores import NOTE, NewTask, Outcome, Store
+from mesh.api.bridge.stores import NOTE, FinalStatus, NewTask, Store
 from mesh.api.sdk.documents import Worknode
 from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Session
@@ -332,12 +332,12 @@ class Bridge:
                 await to_thread.run_sync(task.store.set_progress, task.row, percent)
         elif state == "ended":
             status = view.status if view.status in ENDED else "cancelled"
-            outcome = Outcome(status or "", await self._full_result(view))
+            outcome = FinalStatus(status or "", await self._full_result(view))
             if await to_thread.run_sync(task.store.finish, task.row, outcome):
                 task.flow_state = "ended"
                 self.counts["here"] += 1
 
-    async def _take_outcome(self, task: Task, view: Worknode, outcome: Outcome) -> bool:
+    async def _take_outcome(self, task: Task, view: Worknode, outcome: FinalStatus) -> bool:
         """
         Apply the outcome of a Claude Flow agent, unless the import has; return whether it did.
 
@@ -367,7 +367,7 @@ class Bridge:
             await self._retake(task)
         return True
 
-    async def _deliver(self, view: Worknode, outcome: Outcome) -> None:
+    async def _deliver(self, view: Worknode, outcome: FinalStatus) -> None:
         """Finish a task as an agent in the project's folder would."""
         if self._states[view.id] != "reserved_by_claim":
             await self._claim(view)

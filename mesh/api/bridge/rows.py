@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 from crdt.classes import define, field, frozen
-from mesh.api.bridge.stores import HOLDER, NOTE, Outcome, Store, open_store
+from mesh.api.bridge.stores import HOLDER, NOTE, FinalStatus, Store, open_store
 from mesh.core.errors import MeshError
 from mesh.features.imports.claude_flow import places, read_all
 from mesh.features.imports.claude_flow.mapping import first_value, holders_of
@@ -37,7 +37,7 @@ class Task:
     row: str
     flow_state: FlowState
     #: The outcome that Claude Flow's agent reported.
-    outcome: Outcome | None = None
+    outcome: FinalStatus | None = None
 
     @property
     def is_from_mesh(self) -> bool:
@@ -160,9 +160,9 @@ def _has_note(row: dict[str, Any]) -> bool:
     return _result_text(row).startswith(NOTE)
 
 
-def _outcome(row: dict[str, Any]) -> Outcome:
+def _outcome(row: dict[str, Any]) -> FinalStatus:
     status = STATUSES.get(state(row.get("status")), "completed")
-    return Outcome(status, "" if _has_note(row) else _result_text(row))
+    return FinalStatus(status, "" if _has_note(row) else _result_text(row))
 
 
 def _set_mesh_status(item: Item, flow_state: FlowState, holders: list[str]) -> None:

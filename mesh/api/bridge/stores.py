@@ -29,7 +29,7 @@ BUSY_S_MAX: Final = 10.0
 
 
 @frozen
-class Outcome:
+class FinalStatus:
     """A task's final status in the mesh, with its result or failure reason."""
 
     status: str
@@ -80,7 +80,7 @@ class Store(Protocol):
     def set_progress(self, id_: str, percent: int) -> None:
         """Copy a mesh agent's progress on a task to the Claude Flow orchestrator's task file."""
 
-    def finish(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: FinalStatus) -> bool:
         """
         Write a mesh agent's *outcome* for a task to the Claude Flow orchestrator's task file.
 
@@ -226,7 +226,7 @@ class HiveDatabase:
         if "progress" in self._columns:
             self._change([id_], expected="in_progress", by_mesh=True, values={"progress": percent})
 
-    def finish(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: FinalStatus) -> bool:
         is_done = outcome.status == "completed"
         # Only the wide table schemas have a cancelled status.
         is_wide = "assigned_agents" in self._columns
@@ -339,7 +339,7 @@ class TaskStore:
     def set_progress(self, id_: str, percent: int) -> None:
         self._change_tasks([id_], expected="in_progress", by_mesh=True, progress=percent)
 
-    def finish(self, id_: str, outcome: Outcome) -> bool:
+    def finish(self, id_: str, outcome: FinalStatus) -> bool:
         is_done = outcome.status == "completed"
         values: dict[str, Any] = {"status": outcome.status, "completedAt": _iso_now()}
         values["result"] = {"text" if is_done else "error": outcome.text}

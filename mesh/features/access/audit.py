@@ -22,7 +22,6 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, UsageError
 from mesh.features.access.audit_export import AuditEntry, AuditOperation, write_export
 from mesh.features.access.history import describe_change, invalid_reason
-from mesh.features.access.references import WorknodeRef
 from mesh.features.agents.principals import Target, agents_of, nodes_of
 from mesh.features.agents.registry import session_label
 from mesh.operations.args import AuditArgs
@@ -32,7 +31,7 @@ from mesh.replica.state.authorize import authorize_op
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import WorknodeRef, short_id, title_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso
 from mesh.worknode.view import Views

@@ -21,10 +21,10 @@ from capability.ids import NodeKey, WorknodeId
 from capability.verifier import data_of
 from mesh.core.errors import Conflict, Precondition, StorageError
 from mesh.features.access.history import Change
-from mesh.features.access.references import WorknodeRef
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.fold import touched_by
+from mesh.worknode.names import WorknodeRef
 from mesh.worknode.text import iso
 
 FORMAT: Final = "worknode-mesh audit 1"

@@ -14,7 +14,6 @@ from capability.ids import NodeKey, WorknodeId
 from capability.verifier import data_of
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
-from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
 from mesh.features.agents.principals import Target, issuer_names, node_of, target_of
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
@@ -23,7 +22,8 @@ from mesh.replica.authority.adopt import adoptable_entries, may_adopt
 from mesh.replica.authority.revoke import RevocationPlan, plan_revocation, revocable
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
-from mesh.worknode.names import title_of
+from mesh.worknode.names import WorknodeRef, reference, title_of
+from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, iso, parse_duration
 
@@ -259,5 +259,5 @@ async def impact_of(context: Context, entries: Sequence[int]) -> Impact:
             for author, count in by_author.items()
         ],
         "worknodes": len(existing),
-        "named": [worknode_ref(replica, worknode_id) for worknode_id in existing[:LISTED_MAX]],
+        "named": [reference(replica, worknode_id) for worknode_id in existing[:LISTED_MAX]],
     }

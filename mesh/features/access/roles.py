@@ -13,12 +13,13 @@ from capability.limits import CHAIN_DEPTH_MAX, LABEL_BYTES_MAX, NEVER_MS
 from capability.ops import NS_CONFIG
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.access.references import MemberRef, WorknodeRef, worknode_ref
 from mesh.features.agents.principals import node_of
 from mesh.operations.args import GrantArgs, RestrictArgs, RoleArgs, RolesArgs
 from mesh.operations.context import Context
 from mesh.replica.write.grants import LABEL_CHARACTERS
 from mesh.worknode.fuzzy_match import as_choice
+from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
 from mesh.worknode.text import iso, parse_duration
@@ -158,7 +159,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
     return {
         "name": member.name,
         "node_id": member.node.hex(),
-        "worknode": worknode_ref(replica, scope),
+        "worknode": reference(replica, scope),
         "role": None if requested is None else requested.name,
         "allows": [name.lower() for name in permissions.names(perms)],
         "expires_at": iso(body.exp_ms) if body.exp_ms < NEVER_MS else None,

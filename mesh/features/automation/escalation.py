@@ -11,7 +11,6 @@ from capability.values import TAG_PAIRS
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Append, Create, SetRegister, Write
 from mesh.features.memory.messages import address_of
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import (
     EscalateArgs,
     EscalationEndArgs,
@@ -22,7 +21,7 @@ from mesh.operations.context import Context
 from mesh.triggers.effects import ESCALATES, PERSON
 from mesh.triggers.escalations import KIND, PATH, path_of
 from mesh.worknode.compose import checked_title
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, from_json, node_value, parse_duration

@@ -23,14 +23,13 @@ from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
 from mesh.worknode.delivery import QUESTION
-from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve

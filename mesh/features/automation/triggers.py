@@ -17,7 +17,7 @@ from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
 from mesh.features.processes.supervisor import ProcessSupervisor
-from mesh.features.query.listing import WorknodeRef, parse_context, reference
+from mesh.features.query.listing import parse_context
 from mesh.features.tree.handlers import archive
 from mesh.operations.args import (
     TriggerAddArgs,
@@ -36,7 +36,7 @@ from mesh.triggers.escalations import path_of
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
 from mesh.worknode.compose import create_writes
-from mesh.worknode.names import is_archived, short_id
+from mesh.worknode.names import WorknodeRef, is_archived, reference, short_id
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve

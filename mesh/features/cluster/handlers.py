@@ -17,7 +17,6 @@ from capability.ticket import Ticket
 from crdt.codec import decode
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
-from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
@@ -29,6 +28,7 @@ from mesh.operations.version import VERSION
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import Role, role_of
 from mesh.worknode.text import iso, parse_duration
@@ -140,7 +140,7 @@ def unsent(context: Context) -> int:
 def _orphans(context: Context) -> Orphans:
     """Count the items added under an already archived parent, and list the first few."""
     replica, orphans = context.node.replica, context.node.astray.find()
-    listed = [worknode_ref(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
+    listed = [reference(replica, worknode_id) for worknode_id in orphans[:_ORPHANS_LISTED_MAX]]
     return {"count": len(orphans), "worknodes": listed}
 
 

@@ -12,7 +12,6 @@ from capability.ops import NS_PLAIN, NS_SELF
 from capability.values import Value
 from mesh.core.errors import Conflict, Denied, Precondition, Unavailable, UsageError
 from mesh.core.writes import ReleaseTask, SetRegister
-from mesh.features.access.references import MemberRef
 from mesh.features.agents.principals import nodes_of
 from mesh.features.agents.registry import agent_of, agent_writes, session_name
 from mesh.features.cluster.handlers import status_of, unsent
@@ -21,7 +20,7 @@ from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
 from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
-from mesh.worknode.node_profile import LEFT, NAME, has_left, profile_id
+from mesh.worknode.node_profile import LEFT, NAME, MemberRef, has_left, profile_id
 from mesh.worknode.text import instant_value
 
 _POLL_S: Final = 0.05

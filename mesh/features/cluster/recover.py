@@ -11,13 +11,13 @@ from capability.keys import SeedSigner
 from capability.recovery import recovery_key
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import TakeIn
-from mesh.features.access.references import MemberRef
 from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
 from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
 from mesh.replica.replica import Replica
+from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.text import iso
 
 _STEWARD_HINT: Final = (

@@ -7,7 +7,6 @@ from typing import Final, TypedDict
 from mesh.core.errors import UsageError
 from mesh.core.version import VERSION
 from mesh.engine.hello import FEATURES, PROTO_MAX, PROTO_MIN
-from mesh.features.access.references import MemberRef
 from mesh.features.monitoring.node_status import NodeStatus, node_status
 from mesh.gossip.messages import GoodbyeCode, Hello
 from mesh.operations.args import UpgradeArgs
@@ -19,6 +18,7 @@ from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
+from mesh.worknode.node_profile import MemberRef
 
 #: The consequence of each feature that a peer's version may lack.
 _MISSING_FEATURE_EFFECTS: Final = {

@@ -14,7 +14,6 @@ from mesh.features.agents.claim_views import current_delivery, result_summary
 from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, remembered_view
 from mesh.features.memory.index import memory_index
 from mesh.features.policy.plans import plans_over
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.breakdown import Planning, planning_of
 from mesh.features.tasks.results import BODY
 from mesh.features.tree.task_history import TaskHistory, history_of
@@ -24,7 +23,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.delivery import RESULT
 from mesh.worknode.folders import folder_named
 from mesh.worknode.gates import lineage
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve

@@ -31,12 +31,11 @@ from mesh.features.memory.handlers import (
 from mesh.features.memory.index import MemoryIndex, memory_index
 from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import may_plan, open_violations
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, iso
 from mesh.worknode.view import Authorship

@@ -122,7 +122,7 @@ def with_stored_keys(issues: Sequence[Issue], stored: Sequence[Fingerprint]) -> 
     candidates = sorted(stored, key=lambda item: (len(item.key), item.key))
     matcher = _Matcher(rows, [item for item in candidates if item.key not in fixed])
     levels = _levels(rows)
-    # A loose rule must not take an item that a deeper row matches in place.
+    # A lenient rule must not take an item that a deeper row matches in place.
     for rules in (_IN_PLACE, _IN_PLACE + _CHANGED):
         for level in levels:
             for rule in rules:

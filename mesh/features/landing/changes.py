@@ -28,7 +28,6 @@ from mesh.features.landing.records import (
     text_in,
 )
 from mesh.features.memory.handlers import caller_name
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.claims import branch_writes
 from mesh.features.tasks.early_result import expect_commit, notes_writes
@@ -38,7 +37,7 @@ from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, LANDED, reopened_hlc
 from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json, id_text

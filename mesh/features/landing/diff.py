@@ -20,13 +20,12 @@ from mesh.features.landing.records import (
     mapping_at,
     target_of,
 )
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED, delivery_of
 from mesh.worknode.files import CONTENT, META, ROLE, FileRecord, files_of
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 

@@ -8,10 +8,10 @@ from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.landing.pull_requests import ISSUE, IssueLink, issue_of
 from mesh.features.landing.records import require_commit
 from mesh.features.policy.authorship import UNKNOWN_AUTHOR
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json

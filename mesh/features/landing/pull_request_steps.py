@@ -33,7 +33,6 @@ from mesh.features.landing.records import (
     text_in,
 )
 from mesh.features.landing.waits import Wait, clear_writes, lander_claim, wait_of
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.features.tasks.results import BODY
 from mesh.features.tasks.review import accept_delivery, release_delivery
@@ -47,7 +46,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION, RESULT
 from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import by_prefix, resolve
 from mesh.worknode.stage import Stage

@@ -34,7 +34,6 @@ from mesh.features.landing.records import (
 )
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.waits import Wait, lander_claim, wait_of
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (
@@ -54,7 +53,7 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED, Delivery
 from mesh.worknode.gates import lineage
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 

@@ -35,7 +35,6 @@ from mesh.features.landing.records import (
     text_in,
 )
 from mesh.features.landing.succession import Succession, term_of
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import (
     LanderAdvanceArgs,
     LanderAppointArgs,
@@ -48,7 +47,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LANDED
 from mesh.worknode.folders import folder_named, folder_writes
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS

@@ -20,10 +20,10 @@ from mesh.features.landing import repair
 from mesh.features.landing.receipts import receipt_of
 from mesh.features.landing.records import commit_in, mapping_at, require_commit, text_in
 from mesh.features.landing.role import FOLDER
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import LandingTargetArgs, LandingTargetRecordArgs
 from mesh.operations.context import Context
 from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage

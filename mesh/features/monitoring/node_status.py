@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypedDict, cast
 
-from mesh.features.access.references import MemberRef
 from mesh.node.node import Node
+from mesh.worknode.node_profile import MemberRef
 
 
 class PeerStatus(MemberRef):

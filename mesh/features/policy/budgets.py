@@ -29,7 +29,6 @@ from mesh.features.policy.spending import (
     budget_of,
     spending_on,
 )
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import (
     BudgetRemoveArgs,
     BudgetSetArgs,
@@ -40,7 +39,14 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
+from mesh.worknode.names import (
+    WorknodeRef,
+    ancestors_of,
+    is_archived,
+    reference,
+    short_id,
+    title_of,
+)
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task import BUDGET
 from mesh.worknode.text import from_json, parse_duration

@@ -20,13 +20,14 @@ from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.index.items import State
 from mesh.features.index.subtrees import Where, descendants
-from mesh.features.query.listing import WorknodeRef, parse_context, reference
+from mesh.features.query.listing import parse_context
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
 from mesh.worknode.approval import verdicts_required_by
 from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
 from mesh.worknode.goals import is_done_by_subtasks
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE

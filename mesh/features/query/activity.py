@@ -11,14 +11,13 @@ from capability.data_body import parse_op
 from capability.ids import TRASH, WorknodeId
 from crdt.hlc import milliseconds
 from mesh.features.agents.registry import session_label
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.reports import parse_period_start
 from mesh.operations.args import LogArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.delivery import DELIVERED, LANDED
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import iso
 from mesh.worknode.view import HIDDEN, kind_of

@@ -10,12 +10,11 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import inside, key_ranges
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.subtree_tasks import open_tasks_under, subtree_root
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.names import is_archived
+from mesh.worknode.names import WorknodeRef, is_archived, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.task import Row
 from mesh.worknode.text import id_text

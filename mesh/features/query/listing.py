@@ -108,14 +108,6 @@ class Brief(TypedDict):
     more: int
 
 
-class WorknodeRef(TypedDict):
-    """A reference to an item in a JSON response: its id, abbreviated id and title."""
-
-    id: str
-    short: str
-    title: str
-
-
 class TreeRow(WorknodeSummary):
     """An item in a tree listing, with its depth below the listing's top item."""
 
@@ -308,15 +300,6 @@ def _index_condition(query: Query, kinds: KindRegistry) -> Where:
 
 def _among(column: str, values: Sequence[object]) -> Where:
     return Where(f"{column} IN ({', '.join('?' * len(values))})", tuple(values))
-
-
-def reference(replica: Readable, worknode_id: WorknodeId) -> WorknodeRef:
-    """Return the id, abbreviated id and title of an item, for use in a JSON response."""
-    return {
-        "id": id_text(worknode_id),
-        "short": short_id(replica, worknode_id),
-        "title": title_of(replica, worknode_id),
-    }
 
 
 def columns_of(names: str | None, parsing: ParseContext) -> list[FieldRef]:

@@ -16,13 +16,13 @@ from mesh.features.agents.usage import MICROS_PER_USD, Usage, UsageSum
 from mesh.features.index.items import FINISHED_STAGES, RunFacts
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import TASKS, UNFINISHED, Where, scan
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.reports import parse_period_start
 from mesh.features.query.subtree_tasks import subtree_root
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import iso
 
@@ -38,7 +38,7 @@ class TaskEvent(WorknodeRef):
     at: str
 
 
-class Outcome(TypedDict):
+class TaskEvents(TypedDict):
     """The number of tasks with one outcome, such as done or failed, and the latest of them."""
 
     count: int
@@ -75,9 +75,9 @@ class PeriodSummary(TypedDict):
 
     since: str
     until: str
-    done: Outcome
-    failed: Outcome
-    duplicated: Outcome
+    done: TaskEvents
+    failed: TaskEvents
+    duplicated: TaskEvents
     usage: Usage
     workers: list[Totals]
     machines: list[Totals]
@@ -212,7 +212,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     }
 
 
-def _outcome(context: Context, events: _Events) -> Outcome:
+def _outcome(context: Context, events: _Events) -> TaskEvents:
     tasks: list[TaskEvent] = [
         {**reference(context.node.replica, task), "at": iso(at_ms)}
         for at_ms, task in sorted(events.latest, reverse=True)

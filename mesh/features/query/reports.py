@@ -17,13 +17,13 @@ from mesh.features.agents.usage import Usage, UsageSum
 from mesh.features.index.items import FINISHED_STAGES, Completion, State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import visit
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.duplicates import Duplication
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso, parse_duration

@@ -10,11 +10,11 @@ from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import TASKS, Where, latest_ended
 from mesh.features.landing.receipts import LandingStatus
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso
 

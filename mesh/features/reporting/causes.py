@@ -13,13 +13,12 @@ from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, TARGET_FAILING
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.delivery import QUESTION
-from mesh.worknode.names import is_archived
+from mesh.worknode.names import WorknodeRef, is_archived, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, iso

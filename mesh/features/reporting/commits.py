@@ -12,11 +12,10 @@ from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, scan
 from mesh.features.landing.records import landing_of
-from mesh.features.query.listing import WorknodeRef, reference
-from mesh.features.reporting.outcomes import Outcome, outcome_of
+from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 
 #: git abbreviates to at least seven digits.
 COMMIT_PREFIX: Final = re.compile(r"[0-9a-f]{7,64}")
@@ -24,7 +23,7 @@ COMMIT_PREFIX: Final = re.compile(r"[0-9a-f]{7,64}")
 _MENTIONS: Final = "(SELECT instr(text, ?) FROM text WHERE text.key = item.key)"
 
 
-class Provenance(WorknodeRef, Outcome):
+class Provenance(WorknodeRef, DeliveryOutcome):
     """Where a landed commit came from: its task, who wrote that, and the run that did the work."""
 
     author: str | None

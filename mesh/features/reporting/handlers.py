@@ -15,7 +15,6 @@ from mesh.features.memory import messages
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.query import period_summary as summaries
 from mesh.features.query import reports
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.query.subtree_tasks import subtree_root
 from mesh.features.reporting.account import Account, account
 from mesh.features.reporting.causes import Cause, causes, headline
@@ -25,7 +24,7 @@ from mesh.features.reporting.commits import (
     provenance_of,
     task_of_commit,
 )
-from mesh.features.reporting.outcomes import Outcome, outcome_of
+from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.waits import Wait, Waits
 from mesh.features.tasks import shortcuts
@@ -41,13 +40,14 @@ from mesh.operations.args import (
     WhyArgs,
 )
 from mesh.operations.context import Context
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
 from mesh.worknode.view import kind_of
 
 
-class TaskDetails(items.TaskDetails, Outcome):
+class TaskDetails(items.TaskDetails, DeliveryOutcome):
     """A task in `mesh show`."""
 
     wait: Wait | None
@@ -59,11 +59,11 @@ class Explanation(shortcuts.Cause):
     wait: Wait | None
 
 
-class DiffView(patches.DiffView, Outcome):
+class DiffView(patches.DiffView, DeliveryOutcome):
     """The result of `mesh diff`."""
 
 
-class FinishedTask(reports.FinishedTask, Outcome):
+class FinishedTask(reports.FinishedTask, DeliveryOutcome):
     """A task in `last`. `landed_on` is the branch that gained its work, if any did."""
 
     landed_on: str | None
@@ -85,7 +85,7 @@ class QueueReport(TypedDict):
 class PeriodSummary(summaries.PeriodSummary, Account):
     """The figures of the overview; `outcomes` has those of the tasks in `done`, by id."""
 
-    outcomes: dict[str, Outcome]
+    outcomes: dict[str, DeliveryOutcome]
 
 
 class CommitAudit(log_audit.AuditResult):

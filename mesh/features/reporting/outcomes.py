@@ -32,7 +32,7 @@ class Flag(TypedDict):
     message: str
 
 
-class Outcome(TypedDict):
+class DeliveryOutcome(TypedDict):
     """The part that `show`, `report`, `diff`, `audit` and the web UI have in common."""
 
     landing: LandingView | None
@@ -40,7 +40,7 @@ class Outcome(TypedDict):
     pull_request: PullRequestView | None
 
 
-def outcome_of(replica: Replica, task_id: WorknodeId) -> Outcome:
+def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     landing, status = landing_of(replica, task_id), landing_status(replica, task_id)
     pull = pull_request_of(replica, task_id)
     if landing is None or status is None:

@@ -12,7 +12,6 @@ from mesh.features.landing.records import Target, target_of
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.role import VIA_MESH
 from mesh.features.landing.target_state import Finding, Repair, target_state, target_states
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.reporting.causes import target_problems
 from mesh.features.reporting.waits import Wait, Waits
 from mesh.operations.args import LandingQueueArgs
@@ -20,6 +19,7 @@ from mesh.operations.arguments import defaults
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_text
 

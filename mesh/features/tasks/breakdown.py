@@ -20,7 +20,6 @@ from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.policy.plans import plan_at, plan_writes
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.proposal import DEPTH_MAX, InvalidProposal, Subtask, parse_proposal
 from mesh.features.tree.batch import Step, compose_batch
 from mesh.node.node import Node
@@ -29,7 +28,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.goals import BREAKDOWN, DECISION, decision_on, is_goal, subtasks_in
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLOSED

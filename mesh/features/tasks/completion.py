@@ -19,7 +19,6 @@ from mesh.features.agents.claim_views import (
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks import breakdown, early_result
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
@@ -49,7 +48,7 @@ from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import checked_task
-from mesh.worknode.names import short_id
+from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS

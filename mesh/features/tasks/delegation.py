@@ -18,7 +18,6 @@ from capability.permissions import CLAIM, DELEGATE
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.writes import SetRegister
-from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
@@ -33,7 +32,7 @@ from mesh.swarm.delegation import (
     Permissions,
     is_helper_grant,
 )
-from mesh.worknode.names import ancestors_of, short_id
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -68,10 +67,10 @@ def _controller(node: Node) -> Delegation:
     return controller
 
 
-async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptIn:
+async def set_opt_in(context: Context, name: str, *, allowed: bool) -> OptIn:
     """Set whether idle nodes of other regions can get a temporary grant for a swarm's tasks."""
     node, replica = context.node, context.node.replica
-    swarm = resolve(replica, reference)
+    swarm = resolve(replica, name)
     short = short_id(replica, swarm)
     if kind_of(replica.store, swarm) in CLAIMABLE:
         raise UsageError(
@@ -90,7 +89,7 @@ async def set_opt_in(context: Context, reference: str, *, allowed: bool) -> OptI
             hint="run this on a node that may invite members",
         )
     await context.submit([SetRegister(swarm, NS_PLAIN, OPT_IN, allowed or None)])
-    return {"swarm": worknode_ref(node.replica, swarm), "allowed": allowed}
+    return {"swarm": reference(node.replica, swarm), "allowed": allowed}
 
 
 def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
@@ -119,7 +118,7 @@ def grant_lasts(node: Node) -> Callable[[WorknodeId], bool]:
     return lasts
 
 
-async def wait_for_grant(context: Context, reference: str | None) -> bool:
+async def wait_for_grant(context: Context, name: str | None) -> bool:
     """
     Wait for a peer to permit this idle node to help, for a while, with another region's tasks.
 
@@ -128,7 +127,7 @@ async def wait_for_grant(context: Context, reference: str | None) -> bool:
     delays only the first of its calls.
     """
     node = context.node
-    under = resolve(node.replica, reference) if reference else None
+    under = resolve(node.replica, name) if name else None
 
     def expected() -> set[WorknodeId]:
         store = node.replica.store

@@ -46,7 +46,6 @@ from mesh.features.policy.gates import (
     required_verdicts,
     review_gates,
 )
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks import breakdown
 from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
@@ -65,7 +64,7 @@ from mesh.worknode.delivery import (
     Verdict,
 )
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, checked_task, lineage
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage

@@ -9,11 +9,10 @@ import trio
 from capability.ids import WorknodeId
 from mesh.features.access import revocation
 from mesh.features.policy.authorship import texts_of
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.pause import pause
 from mesh.operations.args import RevokeArgs
 from mesh.operations.context import Context
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.text import id_text
 
 _CHECKPOINT_TASKS: Final = 100

@@ -12,7 +12,6 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name
 from mesh.features.policy.objections import objections_to
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
@@ -34,7 +33,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import ancestors_of, is_archived, short_id
+from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE

@@ -17,13 +17,14 @@ from crdt.classes import frozen
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.writes import AddToSet, Write
 from mesh.features.policy.quotas import check_quota
-from mesh.features.query.listing import WorknodeRef, parse_context, reference
+from mesh.features.query.listing import parse_context
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.features.voting.voters import exclusive_task_writes, why_exclusive
 from mesh.operations.args import BatchArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tasks import BATCH_MAX
 from mesh.worknode.compose import create_writes
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json, node_value
 from mesh.worknode.voters import nearest_voters

@@ -12,9 +12,9 @@ from mesh.features.agents.questions import Question, questions_of
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
-from mesh.features.query.listing import WorknodeRef, reference
 from mesh.operations.context import Context
 from mesh.worknode.delivery import QUESTION
+from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.reading import read_fields
 
 #: `show` adds up the usage of a subtree of at most this many items; `report` has no limit.

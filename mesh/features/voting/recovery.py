@@ -17,7 +17,6 @@ from capability.ops import NS_CONFIG, NS_PLAIN, NS_PLAN
 from crdt.cells import REGISTER, SET
 from mesh.core.errors import Conflict, Precondition
 from mesh.core.writes import AddToSet, ClaimTask, Move, ReleaseTask, SetRegister, Write
-from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.handover import hand_over
 from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
@@ -26,7 +25,7 @@ from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes
 from mesh.worknode.delivery import DELIVERED, LAND
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -74,7 +73,7 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
     task = resolve(node.replica, args["node"])
     keys = _voters_of(context, task)
     result: Recovery = {
-        "task": worknode_ref(node.replica, task),
+        "task": reference(node.replica, task),
         "action": "released",
         "successor": None,
         "removed_voters": [],
@@ -89,7 +88,7 @@ async def recover(context: Context, args: VotersRecoverArgs) -> Recovery:
             await _reject_if_claimable(context, task)
     successor, removed = await _replace(context, task, audit_write)
     label = context.labels()
-    result["action"], result["successor"] = "replaced", worknode_ref(node.replica, successor)
+    result["action"], result["successor"] = "replaced", reference(node.replica, successor)
     result["removed_voters"] = [label(key) or key.hex()[:8] for key in removed]
     return result
 

@@ -8,11 +8,10 @@ from typing import Literal, TypeAlias
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import MODE_CONSENSUS
 from mesh.consensus.voting import EXT_ABSTAINS, abstains
-from mesh.features.access.references import WorknodeRef, worknode_ref
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.names import ancestors_of
+from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 
 Cause: TypeAlias = Literal["no_majority", "holder_away"]
 
@@ -126,5 +125,5 @@ async def stuck_tasks(context: Context, subtree: WorknodeId) -> list[StuckTask]:
         else:
             continue
         names = [label(key) or key.hex()[:8] for key in absent]
-        stuck.append({**worknode_ref(node.replica, task), "cause": cause, "waits_for": names})
+        stuck.append({**reference(node.replica, task), "cause": cause, "waits_for": names})
     return stuck

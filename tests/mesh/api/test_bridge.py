@@ -20,7 +20,7 @@ from mesh.api.bridge.bridge import SESSION, Bridge
 from mesh.api.bridge.locking import STALE_S, locked
 from mesh.api.bridge.rows import Source
 from mesh.api.bridge.sharing import SHARE, TURN_S_MAX, TURN_S_MIN, Divider
-from mesh.api.bridge.stores import HiveDatabase, Outcome
+from mesh.api.bridge.stores import FinalStatus, HiveDatabase
 from mesh.api.sdk.session import Session
 from tests.cli.commands.test_bridge import hive, store
 from tests.mesh.api.sdk.test_connection import served
@@ -259,8 +259,8 @@ def test_every_table_that_names_a_holder_can_be_shared(columns: str, tmp_path: P
     assert hive_store.reserve(["a"]) == set()
     assert hive_store.release(["b"]) == {"b"}
     hive_store.set_progress("a", 50)
-    assert hive_store.finish("a", Outcome("completed", "fine"))
-    assert not hive_store.finish("b", Outcome("completed", "fine")), "it is not the mesh's"
+    assert hive_store.finish("a", FinalStatus("completed", "fine"))
+    assert not hive_store.finish("b", FinalStatus("completed", "fine")), "it is not the mesh's"
     with closing(sqlite3.connect(path)) as database:
         rows = dict(database.execute("SELECT id, status FROM tasks"))
     assert rows == {"a": "completed", "b": "pending"}

@@ -10,12 +10,12 @@ from mesh.core.limits import OUTBOX_BYTES_MAX, REPAIR_INTERVAL_MS
 from mesh.gossip.exchange import CommonRoots
 from mesh.gossip.limits import COMMON_ROOTS_MAX, PROOFS_KNOWN_MAX, ROWS_LISTED_MAX
 from mesh.gossip.messages import Entries, Get, Message, NeedFull, Range, Roots, RootsReply, Rows
-from mesh.gossip.reconcile import Outcome, Reconcile
+from mesh.gossip.reconcile import Reconcile, Reconciled
 from mesh.gossip.session import Session
 from tests.mesh.gossip.test_hostile import AUTHOR, PEER, ROOT, lie, ready, sent
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
-EMPTY = Outcome([])
+EMPTY = Reconciled([])
 NOW = Now(1, 1)
 
 

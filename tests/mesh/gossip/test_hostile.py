@@ -29,7 +29,7 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
+from mesh.gossip.reconcile import ForkFound, Reconcile, Reconciled
 from tests.mesh.gossip.world import FakeReplica, chain, name
 
 ROOT = b"r" * 32
@@ -73,7 +73,7 @@ def test_undelivered_advertised_entries_are_reported_and_abandoned() -> None:
         questions += 1
         assert len(get.ranges) <= RANGES_MAX
         answer = Entries(get.request, (), done=True)
-        assert machine.handle(1, answer, Now(1, 1)) == Outcome([])
+        assert machine.handle(1, answer, Now(1, 1)) == Reconciled([])
         effects = machine.entries_done(1, answer, [], [], Now(1, 1))
     assert questions == -(-ROWS_MAX // RANGES_MAX)
     assert logged(effects) == ["repair.unkept"]
@@ -81,7 +81,7 @@ def test_undelivered_advertised_entries_are_reported_and_abandoned() -> None:
     (roots,) = sent(effects)
     assert isinstance(roots, Roots)
     reply = RootsReply(ROOT, ROOT, roots.nonce, equal=False)
-    assert machine.handle(1, reply, Now(2, 2)) == Outcome([])
+    assert machine.handle(1, reply, Now(2, 2)) == Reconciled([])
     assert machine.deadline == 1 + REPAIR_INTERVAL_MS
 
 
@@ -122,7 +122,7 @@ def test_withheld_entries_are_requested_from_another_peer() -> None:
     (get,) = sent(machine.handle(1, promise, Now(0, 0)).effects)
     # The log is not requested on the second link while the first request is open.
     same = Rows(rows.exchange, b"", 0, True, (row,))
-    assert machine.handle(2, same, Now(0, 0)) == Outcome([])
+    assert machine.handle(2, same, Now(0, 0)) == Reconciled([])
     assert isinstance(get, Get)
     effects = machine.entries_done(1, Entries(get.request, (), done=True), [], [], Now(1, 1))
     assert [e.link for e in effects if isinstance(e, Send)] == [1, 2]
@@ -209,9 +209,9 @@ def test_unsolicited_response_is_ignored(message: Message) -> None:
     if isinstance(message, Get):
         assert sent(outcome.effects) == [Entries(1, (), done=True)]
     else:
-        assert outcome == Outcome([])
+        assert outcome == Reconciled([])
     assert machine.deadline == before
-    assert machine.handle(5, message, Now(0, 0)) == Outcome([])
+    assert machine.handle(5, message, Now(0, 0)) == Reconciled([])
 
 
 def test_parts_out_of_order_end_the_response() -> None:
@@ -232,7 +232,7 @@ def test_need_full_is_heeded_once_per_comparison() -> None:
     machine, exchange = ready(FakeReplica())
     (again,) = sent(machine.handle(1, NeedFull(exchange), Now(0, 0)).effects)
     assert isinstance(again, Rows)
-    assert machine.handle(1, NeedFull(again.exchange), Now(0, 0)) == Outcome([])
+    assert machine.handle(1, NeedFull(again.exchange), Now(0, 0)) == Reconciled([])
 
 
 def test_wants_are_bounded() -> None:
@@ -315,7 +315,7 @@ def test_found_fork_is_verified_and_sent_once_per_link() -> None:
     assert [type(m) for m in sent(effects[2:])] == [Roots]
     assert machine.proof_stored(AUTHOR, 1) == []
     # The same proof from a peer is not verified again.
-    assert machine.handle(2, ForkProof(*halves), Now(0, 0)) == Outcome([])
+    assert machine.handle(2, ForkProof(*halves), Now(0, 0)) == Reconciled([])
 
 
 def test_unconfirmed_fork_ends_the_repair_at_the_next_tick() -> None:
@@ -344,7 +344,7 @@ def test_forged_fork_does_not_make_the_search_loop() -> None:
     (roots,) = sent(machine.forks_done(1, [], Now(0, 0)))
     assert isinstance(roots, Roots)
     reply = RootsReply(ROOT, ROOT, roots.nonce, equal=False)
-    assert machine.handle(1, reply, Now(0, 0)) == Outcome([])
+    assert machine.handle(1, reply, Now(0, 0)) == Reconciled([])
     assert machine.deadline == REPAIR_INTERVAL_MS
 
 

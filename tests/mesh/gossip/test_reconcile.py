@@ -23,7 +23,7 @@ from mesh.gossip.messages import (
     RootsReply,
     Rows,
 )
-from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
+from mesh.gossip.reconcile import ForkFound, Reconcile, Reconciled
 from tests.mesh.gossip.world import FakeReplica, World, chain, name
 
 AUTHORS = [name(i) for i in range(12)]
@@ -83,7 +83,7 @@ def test_proofs_precede_requests_and_requests_precede_the_response() -> None:
     rows = Rows(2, b"", 0, True, (*theirs.rows(0), *theirs.rows(1)))
     ranges = tuple(Range(AUTHORS[2], lane, 1, 2) for lane in (0, 1))
     answer = (replica.row(AUTHORS[0], 1), replica.row(AUTHORS[1], 1))
-    assert machine.handle(1, rows, now) == Outcome(
+    assert machine.handle(1, rows, now) == Reconciled(
         [
             Send(1, encode_message(ForkProof(*halves))),
             Send(1, encode_message(Get(1, ranges, WINDOW_BYTES))),
@@ -286,7 +286,7 @@ def test_a_blocked_link_answers_when_it_drains() -> None:
     assert machine.link_ready(1, name("a"), b"r" * 32, b"r" * 32, now) == []
     machine.blocked(1)
     get = Get(9, (Range(AUTHORS[0], 1, 2, 3),), 1 << 20)
-    assert machine.handle(1, get, now) == Outcome([])
+    assert machine.handle(1, get, now) == Reconciled([])
     answer = Entries(9, tuple(entry.encode() for entry in full[1:]), done=True)
     assert machine.drained(1, now) == [Send(1, encode_message(answer))]
     assert machine.drained(1, now) == []
@@ -314,7 +314,7 @@ def test_in_sync_needs_digests_and_ends_with_a_change() -> None:
     assert asked == [Send(1, encode_message(Roots(*replica.roots(), 1)))]
     assert not machine.status()[0].in_sync
     reply = RootsReply(*replica.roots(), 1, equal=True)
-    assert machine.handle(1, reply, Now(5, 77)) == Outcome([])
+    assert machine.handle(1, reply, Now(5, 77)) == Reconciled([])
     assert machine.status()[0].in_sync
     assert machine.status()[0].compared_ms == 77
     replica.take(chain(AUTHORS[0], 1)[0])
@@ -329,7 +329,9 @@ def test_responder_runs_its_own_comparison() -> None:
     assert machine.status()[0].in_sync
     for roots in ((b"r" * 32, b"r" * 32), (b"r" * 32, replica.roots()[1])):
         answer = machine.handle(1, Roots(*roots, 9), Now(6, 78))
-        assert answer == Outcome([Send(1, encode_message(RootsReply(*replica.roots(), 9, False)))])
+        assert answer == Reconciled(
+            [Send(1, encode_message(RootsReply(*replica.roots(), 9, False)))]
+        )
         assert not machine.status()[0].in_sync
     machine.handle(1, Roots(*replica.roots(), 9), Now(7, 79))
     assert machine.status()[0].in_sync
@@ -369,7 +371,7 @@ def decode(effect: object) -> object:
 def test_need_full_for_another_exchange_is_ignored() -> None:
     machine = Reconcile(name("a"), FakeReplica(), encode_message)
     machine.link_ready(1, name("b"), b"r" * 32, b"r" * 32, Now(0, 0))
-    assert machine.handle(1, NeedFull(77), Now(0, 0)) == Outcome([])
+    assert machine.handle(1, NeedFull(77), Now(0, 0)) == Reconciled([])
 
 
 def test_pushed_entries_are_confirmed_soon_after_quiescence() -> None:

@@ -14,7 +14,7 @@ from mesh.core.inputs import Now
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.messages import Entries, Message, Push, Rows
-from mesh.gossip.reconcile import ForkFound, Outcome, Reconcile
+from mesh.gossip.reconcile import ForkFound, Reconcile, Reconciled
 from tests.mesh.gossip.replicas import MESH, FakeReplica, FakeSigner, Lane, chain, name
 
 __all__ = ["MESH", "FakeReplica", "FakeSigner", "Lane", "World", "chain", "name"]
@@ -48,7 +48,7 @@ class Peer:
         if isinstance(message, TreeMessage):
             return self.broadcast.handle(link, message, now)
         outcome = (
-            Outcome([], entries=message.entries)
+            Reconciled([], entries=message.entries)
             if isinstance(message, Push)
             else self.reconcile.handle(link, message, now)
         )

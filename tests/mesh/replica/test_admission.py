@@ -9,7 +9,7 @@ from capability.entry import LANE_AUTHORITY, LANE_DATA, Entry
 from capability.keys import SeedSigner
 from mesh.core.limits import REFUSALS_KEPT_MAX
 from mesh.core.records import PutEntry
-from mesh.replica.admission import Admission, BadEntry, Outcome, Refusal
+from mesh.replica.admission import Admission, Admitted, BadEntry, Refusal
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.raw_writer import RawWriter, put, raw_writer
 from tests.mesh.replica.scenario import Scenario
@@ -25,7 +25,7 @@ def admission_of(scenario: Scenario) -> Admission:
     return scenario.node.replica.admission
 
 
-def receive(scenario: Scenario, *entries: Entry) -> Outcome:
+def receive(scenario: Scenario, *entries: Entry) -> Admitted:
     batch = [entry.encode() for entry in entries]
     return admission_of(scenario).receive(batch, wall_ms=scenario.node.now.wall_ms)
 
@@ -48,7 +48,7 @@ def test_entry_that_extends_its_log_is_stored_and_recorded(scenario: Scenario) -
         for at, entry in enumerate(entries, start=1)
     ]
     positions = [position(entry) for entry in entries]
-    assert outcome == Outcome(stored=entries, records=outcome.records, new_positions=positions)
+    assert outcome == Admitted(stored=entries, records=outcome.records, new_positions=positions)
 
 
 def test_known_entry_is_only_noted_as_seen(scenario: Scenario) -> None:
@@ -58,7 +58,7 @@ def test_known_entry_is_only_noted_as_seen(scenario: Scenario) -> None:
     behind = data(scenario)
     receive(scenario, early, behind)
     outcome = receive(scenario, scenario.first, behind, early)
-    assert outcome == Outcome(
+    assert outcome == Admitted(
         known_positions=[position(scenario.first), position(behind), position(early)],
         unknown={carol.author},
     )
@@ -68,7 +68,7 @@ def test_entry_after_a_gap_waits_until_it_is_filled(scenario: Scenario) -> None:
     first, second, third = (data(scenario) for _ in range(3))
     outcome = receive(scenario, third, second)
     positions = [position(third), position(second)]
-    assert outcome == Outcome(gaps={(scenario.bob.author, LANE_DATA)}, new_positions=positions)
+    assert outcome == Admitted(gaps={(scenario.bob.author, LANE_DATA)}, new_positions=positions)
     # In order of arrival; none is examined again before the gap is filled.
     assert list(admission_of(scenario).deferred.entries) == [third.id, second.id]
     outcome = receive(scenario, first)
@@ -84,7 +84,7 @@ def test_entry_of_an_unknown_author_waits_for_admission(scenario: Scenario) -> N
     pin = carol.pin(scenario.first)
     outcome = receive(scenario, second, first, pin)
     positions = [position(second), position(first), position(pin)]
-    assert outcome == Outcome(unknown={carol.author}, new_positions=positions)
+    assert outcome == Admitted(unknown={carol.author}, new_positions=positions)
     outcome = receive(scenario, grant)
     assert outcome.stored == [grant, pin, first, second]
     assert outcome.introduced == [carol.author]
@@ -98,7 +98,7 @@ def test_conflicting_predecessor_is_reported(scenario: Scenario) -> None:
     twin.data(put(scenario.task, "g", 1))
     elsewhere = twin.data(put(scenario.task, "g", 2))
     outcome = receive(scenario, elsewhere)
-    assert outcome == Outcome(
+    assert outcome == Admitted(
         mismatches={(scenario.bob.author, LANE_DATA): elsewhere.header.seq - 1}
     )
     assert elsewhere.id not in scenario.node.replica.table.number
@@ -123,7 +123,7 @@ def test_permanent_rejection_has_a_reason(scenario: Scenario) -> None:
     stale = data(scenario, hlc=scenario.first.header.hlc)
     outcome = receive(scenario, stale)
     refusal = Refusal(*position(stale), "timestamp is not after the previous entry's")
-    assert outcome == Outcome(refused=[refusal])
+    assert outcome == Admitted(refused=[refusal])
     assert admission_of(scenario).refusals == [refusal]
     with pytest.raises(BadEntry, match="another mesh"):
         receive(scenario, new_mesh("other").genesis)
@@ -131,7 +131,7 @@ def test_permanent_rejection_has_a_reason(scenario: Scenario) -> None:
 
 def test_stored_rejections_are_bounded(scenario: Scenario) -> None:
     for number in range(REFUSALS_KEPT_MAX + 2):
-        admission_of(scenario).refuse(scenario.first, str(number), Outcome())
+        admission_of(scenario).refuse(scenario.first, str(number), Admitted())
     reasons = [refusal.reason for refusal in admission_of(scenario).refusals]
     assert reasons == [str(number) for number in range(2, REFUSALS_KEPT_MAX + 2)]
 
@@ -208,8 +208,8 @@ def test_proof_reports_what_it_changed(scenario: Scenario) -> None:
     first, second = (data(scenario, scenario.bob.twin(), session=bytes([at]) * 16) for at in (1, 2))
     headers = (first.signed_header, second.signed_header)
     outcome = admission_of(scenario).receive_proof(*headers)
-    assert outcome == Outcome(forked=[key], settled={key})
-    assert admission_of(scenario).receive_proof(*headers) == Outcome()
+    assert outcome == Admitted(forked=[key], settled={key})
+    assert admission_of(scenario).receive_proof(*headers) == Admitted()
     assert key in scenario.node.replica.entry_store.moved
 
 
@@ -220,11 +220,11 @@ def test_buffered_proof_above_another_entry_reveals_an_earlier_fork(scenario: Sc
     twin.data(put(scenario.task, "g", 1))
     pair = [twin.twin().data(put(scenario.task, "g", at)).signed_header for at in (2, 3)]
     outcome = admission_of(scenario).receive_proof(pair[0], pair[1])
-    assert outcome == Outcome(mismatches={key: 2})
+    assert outcome == Admitted(mismatches={key: 2})
     for _ in range(4):
         distant.data(put(scenario.task, "h", 1))
     pair = [distant.twin().data(put(scenario.task, "h", at)).signed_header for at in (2, 3)]
-    assert admission_of(scenario).receive_proof(pair[0], pair[1]) == Outcome()
+    assert admission_of(scenario).receive_proof(pair[0], pair[1]) == Admitted()
 
 
 def test_invalid_proof_closes_the_link(scenario: Scenario) -> None:
@@ -238,7 +238,7 @@ def test_invalid_proof_closes_the_link(scenario: Scenario) -> None:
     ):
         with pytest.raises(BadEntry) as caught:
             admission_of(scenario).receive_proof(one, two)
-        assert caught.value.outcome == Outcome()
+        assert caught.value.outcome == Admitted()
     assert scenario.node.replica.forked() == []
 
 
@@ -247,7 +247,7 @@ def test_proof_about_an_unknown_author_has_no_effect_yet(scenario: Scenario) -> 
     headers = [
         data(scenario, carol.twin(), session=bytes([at]) * 16).signed_header for at in (1, 2)
     ]
-    assert admission_of(scenario).receive_proof(headers[0], headers[1]) == Outcome()
+    assert admission_of(scenario).receive_proof(headers[0], headers[1]) == Admitted()
     observer = node_of(scenario.mesh, SeedSigner(seed("other")))
     assert observer.replica.forked() == []
     assert scenario.node.replica.port.row(carol.author, LANE_AUTHORITY).seq == 0

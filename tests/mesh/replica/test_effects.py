@@ -20,7 +20,7 @@ from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now
 from mesh.core.limits import SKEW_MS_MAX
 from mesh.core.records import PutEntry, PutMeta, PutProof, PutSnapshot
-from mesh.replica.admission import Outcome
+from mesh.replica.admission import Admitted
 from mesh.replica.repair.recovery import META_RECOVER, WAIT_FOR_ALL
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state import snapshot
@@ -95,7 +95,7 @@ def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
     replica = scenario.node.replica
     settled = {(author.author, LANE_DATA) for author in (carol, dave)}
     assert set(replica.forked()) == settled
-    assert replica._proofs(Outcome(settled=settled)) == []
+    assert replica._proofs(Admitted(settled=settled)) == []
     for author in (carol, dave):
         bare = Scenario()
         bare.node.receive(entries[:2])
@@ -105,7 +105,7 @@ def test_proof_is_stored_separately_only_if_the_log_lacks_a_half() -> None:
         _, effects, _ = bare.node.replica.receive_proof(first, second, bare.node.now)
         proof = PutProof(author.author, LANE_DATA, encode((first.value(), second.value())))
         assert effects[0] == Persist((proof,))
-        assert bare.node.replica._proofs(Outcome(settled=settled)) == [proof]
+        assert bare.node.replica._proofs(Admitted(settled=settled)) == [proof]
 
 
 def test_each_use_of_a_ticket_in_a_batch_is_pinned_under_its_own_grant() -> None:

@@ -29,7 +29,8 @@ FORMAT: Final = 1
 BUSY_S_MAX: Final = 30.0
 
 #: `urgency` is NULL for anything but a task. Dependants wait while `is_open` is set. `holder` is
-#: the active claim, and `result` the claim whose result won.
+#: the active claim, and `result` the claim whose result won. A claim's `fate` says whether it
+#: holds, or how it ended.
 _TABLES: Final = """
 CREATE TABLE worknodes (
     number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, parent TEXT NOT NULL, kind TEXT NOT NULL,

@@ -76,7 +76,7 @@ def read_outline(text: str) -> ParsedList:
         while ancestor is not None and ancestor.item is None:
             ancestor.item = Item("", ancestor.title, "folder", line=ancestor.line)
             ancestor = ancestor.parent
-    loose_text = _distribute_text(lines)
+    notes = _distribute_text(lines)
     for block in blocks:
         if block.item is not None:
             parent = block.parent.item if block.parent else None
@@ -84,8 +84,8 @@ def read_outline(text: str) -> ParsedList:
             block.item.fields["description"] = _paragraphs(block.text)
             parsed.add(block.item)
     _link_spec_kit_tasks(parsed.items)
-    if loose_text:
-        parsed.add(Item("", "Notes", "document", fields={"body": loose_text}))
+    if notes:
+        parsed.add(Item("", "Notes", "document", fields={"body": notes}))
     return parsed
 
 
@@ -126,15 +126,15 @@ def _distribute_text(lines: list[tuple[str, _Block | None, bool]]) -> str:
 
     Return the text that is outside all items.
     """
-    loose: list[str] = []
+    unowned: list[str] = []
     for line, block, is_start in lines:
         if is_start and block is not None and block.item is not None:
             continue
         owner = block
         while owner is not None and owner.item is None:
             owner = owner.parent
-        (loose if owner is None else owner.text).append(line)
-    return _paragraphs(loose)
+        (unowned if owner is None else owner.text).append(line)
+    return _paragraphs(unowned)
 
 
 def _paragraphs(lines: list[str]) -> str:
