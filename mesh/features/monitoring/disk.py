@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, TypedDict
 
@@ -12,11 +15,13 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds, pack
 from mesh.core.errors import StorageError
 from mesh.node.node import Node
-from mesh.storage import blobs, index_file
+from mesh.storage import attempt_logs, blobs, index_file
 from mesh.storage.sizes import sizes
 
 #: How long table sizes are cached; measuring them reads the whole database.
 CACHE_S: Final = 600.0
+#: The size of a folder with more files than this is cached too, such as that of attached files.
+MEASURED_FILES_MAX: Final = 256
 #: Growth is averaged over a week, to include both working days and the weekend.
 GROWTH_S: Final = 7 * 86_400.0
 #: User-facing categories of the database tables; the other tables are small.
@@ -46,9 +51,10 @@ class DiskUsage(TypedDict):
 
 @define
 class _TableSizes:
-    """The cached sizes of a node's database tables."""
+    """The cached sizes of a node's database tables, and of its large folders by name."""
 
     by_category: dict[str, int] = field(factory=dict)
+    folders: dict[str, int] = field(factory=dict)
     measured_s: float = float("-inf")
 
 
@@ -61,8 +67,8 @@ async def disk(node: Node) -> DiskUsage:
     cache, now_s = node.services.get(_TableSizes), trio.current_time()
     if now_s - cache.measured_s > CACHE_S:
         cache.by_category = await trio.to_thread.run_sync(_database, node.home.database_path)
-        cache.measured_s = now_s
-    files = await trio.to_thread.run_sync(_files, node.home.path)
+        cache.folders, cache.measured_s = {}, now_s
+    files = await trio.to_thread.run_sync(_files, node.home.path, cache.folders)
     tables = cache.by_category
     # Free pages, the write-ahead log, and growth since the tables were measured.
     files["other"] = max(0, files.pop("database") - sum(tables.values()))
@@ -89,15 +95,16 @@ def _database(path: Path) -> dict[str, int]:
     return by_category
 
 
-def _files(home: Path) -> dict[str, int]:
-    """Return the total size of the files in a node's home, by category."""
+def _files(home: Path, cached: dict[str, int]) -> dict[str, int]:
+    """Return the total size of the files in a home, by category. Large folders are *cached*."""
     by_category = {"database": 0, "logs": 0, "processes": 0, "files": 0, "old": 0, "index": 0}
-    for path in home.rglob("*"):
-        try:
-            size = path.lstat().st_size if path.is_file() else 0
-        except OSError:
-            continue
-        first = path.relative_to(home).parts[0]
+    for entry in _entries(home):
+        first = entry.name
+        if (size := cached.get(first)) is None:
+            found = list(_sizes(entry, is_linked_elsewhere=first == attempt_logs.FOLDER))
+            size = sum(found)
+            if len(found) > MEASURED_FILES_MAX:
+                cached[first] = size
         if ".old-" in first:
             by_category["old"] += size
         elif first == blobs.FOLDER:
@@ -109,6 +116,23 @@ def _files(home: Path) -> dict[str, int]:
         else:
             by_category["processes" if first == "processes" else "database"] += size
     return by_category
+
+
+def _entries(folder: Path | os.DirEntry[str]) -> list[os.DirEntry[str]]:
+    with suppress(OSError), os.scandir(folder) as entries:
+        return list(entries)
+    return []
+
+
+def _sizes(entry: os.DirEntry[str], *, is_linked_elsewhere: bool) -> Iterator[int]:
+    """Yield the size of each file at or below *entry*; 0 for a link that is counted elsewhere."""
+    with suppress(OSError):
+        if entry.is_dir(follow_symlinks=False):
+            for child in _entries(entry):
+                yield from _sizes(child, is_linked_elsewhere=is_linked_elsewhere)
+        elif entry.is_file():
+            status = entry.stat(follow_symlinks=False)
+            yield 0 if is_linked_elsewhere and status.st_nlink > 1 else status.st_size
 
 
 def _daily_growth(node: Node, entry_bytes: float) -> int | None:

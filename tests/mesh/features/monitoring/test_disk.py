@@ -1,4 +1,4 @@
-"""Estimating a home's daily growth from entry timestamps."""
+"""Measuring a home, and estimating its daily growth from entry timestamps."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from capability.entry import Header
 from crdt.hlc import pack
-from mesh.features.monitoring.disk import _daily_growth
+from mesh.features.monitoring.disk import MEASURED_FILES_MAX, _daily_growth, _files
 from mesh.replica.state import paged_index
 from mesh.replica.state.entry_index import EntryTable
 
@@ -39,3 +39,17 @@ def test_growth_is_based_on_recent_days(page_entries: int, monkeypatch: pytest.M
 def test_one_hour_of_data_gives_no_daily_estimate() -> None:
     assert _daily_growth(fake_node(0.5, 0.1), 100.0) is None
     assert _daily_growth(fake_node(), 0.0) is None
+
+
+def test_a_large_folder_is_measured_once_and_a_linked_log_counts_once(tmp_path) -> None:
+    for folder in ("blobs", "attempts"):
+        (tmp_path / folder).mkdir()
+    for number in range(MEASURED_FILES_MAX + 1):
+        (tmp_path / "blobs" / str(number)).write_bytes(b"x")
+    (tmp_path / "attempts" / "1.log").hardlink_to(tmp_path / "blobs" / "0")
+    cached = {}
+    first = _files(tmp_path, cached)
+    assert (first["files"], first["database"]) == (MEASURED_FILES_MAX + 1, 0)
+    (tmp_path / "blobs" / "new").write_bytes(b"x")
+    (tmp_path / "node.log").write_bytes(b"abc")
+    assert _files(tmp_path, cached) == first | {"logs": 3}
