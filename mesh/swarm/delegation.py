@@ -227,8 +227,9 @@ class Delegation:
             self._changed.update(store.unfinished())
         backlog.refresh()
         while self._changed:
-            row = backlog.row(node := self._changed.pop())
-            if row and not row.is_task and store.cell(node, (NS_PLAIN, OPT_IN, REGISTER)):
+            node = self._changed.pop()
+            row = backlog.row(node) if store.cell(node, (NS_PLAIN, OPT_IN, REGISTER)) else None
+            if row and not row.is_task:
                 self._opted_in.add(node)
         return sorted(self._opted_in)
 

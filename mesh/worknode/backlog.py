@@ -192,6 +192,10 @@ class Backlog:
         """Return the row of an item; None if it does not exist."""
         return self._rows.get(node) or self._read(node)
 
+    def indexed_row(self, node: WorknodeId) -> Row | None:
+        """Return a row as of the last `refresh`, without a read; a finished item may have none."""
+        return self._rows.get(node)
+
     def priority(self, node: WorknodeId) -> int:
         """Return the priority of a task that is ready or claimed."""
         return self._rows[node].priority

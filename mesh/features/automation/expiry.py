@@ -80,7 +80,7 @@ class _GrantEnds:
             self._changed.update(backlog.claims.tasks(None))
         for task_id in self._changed:
             self._ends_ms.pop(task_id, None)
-            row = backlog.row(task_id)
+            row = backlog.indexed_row(task_id)
             if row is not None and row.holder is not None:
                 end_ms = grant_end_ms(replica, dot_entry(row.holder.at))
                 if end_ms < NEVER_MS:

@@ -12,7 +12,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from mesh.features.agents.claim_views import current_delivery, result_summary
 from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, remembered_view
-from mesh.features.memory.index import memory_index
+from mesh.features.memory.index import knowledge_index
 from mesh.features.policy.plans import plans_over
 from mesh.features.tasks.breakdown import Planning, planning_of
 from mesh.features.tasks.results import BODY
@@ -173,7 +173,7 @@ async def _decisions_for(context: Context, task: WorknodeId) -> list[RememberedV
 
     Those made nearest to the task come first, and among them the newest.
     """
-    memory, replica = await memory_index(context.node), context.node.replica
+    memory, replica = await knowledge_index(context.node), context.node.replica
     store = replica.store
     path = [*lineage(store, task), folder_named(store, FOLDER)]
 

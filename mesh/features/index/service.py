@@ -346,7 +346,7 @@ class Index:
         That happens when the node reloads its state, finishes downloading the log, or a leaked
         secret is hidden (redacted).
         """
-        if self._tables is not None and not self._is_outdated():
+        if self.is_open:
             return
         self._disconnect()
         replica = self.node.replica
@@ -434,6 +434,11 @@ class Index:
         tables, self._tables, self._opening = self._tables, None, None
         if tables is not None:
             tables.database.close()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the rows can be read without a rebuild, though they may lack recent changes."""
+        return self._tables is not None and not self._is_outdated()
 
     @property
     def exists(self) -> bool:

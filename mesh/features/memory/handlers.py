@@ -21,7 +21,7 @@ from mesh.core.writes import Append, SetRegister, Write
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_name, agent_of
 from mesh.features.index.subtrees import Where, descendants
-from mesh.features.memory.index import KINDS, memory_index
+from mesh.features.memory.index import KINDS, knowledge_index, memory_index
 from mesh.operations.args import DecideArgs, ErrorAddArgs, ErrorFindArgs, RecallArgs, RememberArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -361,7 +361,7 @@ async def _matching(context: Context, pattern: str, limit: int) -> list[SimilarE
 
 async def known_fixes(context: Context, text: str, *, but: bytes = b"") -> list[RememberedView]:
     """Return the recorded errors that match the error message *text* and have a fix."""
-    memory = await memory_index(context.node)
+    memory = await knowledge_index(context.node)
     matches = memory.similar_errors(context.node.replica, text, 3, context.can_see)
     views = [
         remembered_view(context, node) for score, node in matches if score >= SAME and node != but

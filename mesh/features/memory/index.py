@@ -10,11 +10,11 @@ from typing import Final, TypeAlias
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from crdt.classes import frozen
+from crdt.classes import define, field, frozen
 from crdt.codec import INT_MAX
 from mesh.core.errors import Precondition
 from mesh.features.index.items import MEMORY_KINDS, State, spaced
-from mesh.features.index.service import Index, current_index
+from mesh.features.index.service import Index, current_index, index_of
 from mesh.features.index.subtrees import Where
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
@@ -22,6 +22,8 @@ from mesh.storage.index_file import has_tokenizer
 from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import read_fields
+from mesh.worknode.store import Store
+from mesh.worknode.view import kind_of
 
 #: Kinds that are searchable.
 KINDS: Final = MEMORY_KINDS
@@ -133,3 +135,34 @@ class MemoryIndex:
 async def memory_index(node: Node) -> MemoryIndex:
     """Update the node's index and return an object for searching decisions, errors and notes."""
     return MemoryIndex(await current_index(node, history=False))
+
+
+@define(eq=False)
+class _Changes:
+    """Counts the changes to items of `KINDS`, and those that the search index is known to have."""
+
+    store: Store | None = None
+    unread: set[WorknodeId] = field(factory=set)
+    count: int = 0
+    #: The index's generation and `count` before the last refresh.
+    indexed: tuple[int, int] | None = None
+
+
+async def knowledge_index(node: Node) -> MemoryIndex:
+    """
+    Like `memory_index`, but current only for the items of `KINDS`.
+
+    Every attempt's brief asks for those. They rarely change, whereas a task always has.
+    """
+    await node.settled()
+    changes, index, store = node.services.get(_Changes), index_of(node), node.replica.store
+    if changes.store is not store:
+        changes.store, changes.unread, changes.indexed = store, store.follow_rarely(), None
+    # An item without a kind may have lost it in a revocation.
+    changes.count += any(kind_of(store, item) in {*KINDS, ""} for item in changes.unread)
+    changes.unread.clear()
+    count = changes.count
+    if not index.is_open or changes.indexed != (index.generation, count):
+        await current_index(node, history=False)
+        changes.indexed = index.generation, count
+    return MemoryIndex(index)

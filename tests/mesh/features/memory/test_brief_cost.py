@@ -1,4 +1,4 @@
-"""Every attempt's brief asks for its task's escalations, so that must be cheap."""
+"""Every attempt's brief asks for its task's escalations and decisions, so that must be cheap."""
 
 from mesh.features.index.service import index_of
 from mesh.features.memory import alerts
@@ -19,3 +19,16 @@ async def test_finding_escalations_reads_only_changed_items(tmp_path, monkeypatc
         assert id_bytes(tasks[1]) in read
         assert task not in read
         assert not index_of(anna.node).exists
+
+
+async def test_a_brief_updates_the_search_index_only_after_a_decision(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, index = mesh.anna, index_of(mesh.anna.node)
+        await anna.do("brief", node=await anna.new("first"))
+        task = await anna.new("second")
+        assert (await anna.do("brief", node=task))["decisions"] == []
+        assert not index.is_indexed(id_bytes(task))
+        await anna.do("create", title="Use tabs", kind="decision", set=[["status", "accepted"]])
+        assert [one["title"] for one in (await anna.do("brief", node=task))["decisions"]] == [
+            "Use tabs"
+        ]
