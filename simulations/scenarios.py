@@ -8,6 +8,7 @@ kinds of faults from the seed, and `hunt`, which searches for bugs, also draws t
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -156,6 +157,10 @@ def _long_absence(hosts: int, minutes: float) -> Strikes:
     return (Strike(at_us, for_us, "isolated", (hosts - 1,)),)
 
 
+def _no_faults(_hosts: int, _minutes: float) -> Strikes:
+    return ()
+
+
 def _deaths(hosts: int, minutes: float) -> Strikes:
     """Schedule long power losses for a third of the hosts, while their agents hold tasks."""
     strikes = []
@@ -201,6 +206,14 @@ _HELPING: Final = Load(
     tasks=(("us-east", 150), ("us-west", 100)),
     work_s=120.0,
 )
+_three_regions: Final = partial(
+    Scenario,
+    nodes=6,
+    minutes=6.0,
+    strikes=_no_faults,
+    latency="wan",
+    regions=("us-east", "us-west", "eu"),
+)
 
 SCENARIOS: Final[dict[str, Scenario]] = {
     "everything": Scenario(
@@ -219,9 +232,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         bursts=(1, 1, 8),
         grants_s=(None, 60.0),
     ),
-    "calm": Scenario(
-        "no faults; measures the cost of the workload alone", strikes=lambda _hosts, _minutes: ()
-    ),
+    "calm": Scenario("no faults; measures the cost of the workload alone", strikes=_no_faults),
     "partition": Scenario(
         "four hosts with agents are split in two; answers in seconds",
         nodes=4,
@@ -247,23 +258,17 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "coming_and_going": Scenario(
         "two thirds of the hosts repeatedly leave and return", strikes=_coming_and_going
     ),
-    "region_loss": Scenario(
+    "region_loss": _three_regions(
         "the region that has all the tasks loses its network",
-        nodes=6,
+        minutes=10.0,
         strikes=_one_long_fault("region_loss", 1 / 3),
-        latency="wan",
-        regions=("us-east", "us-west", "eu"),
         load=Load(
             0.0, 0.0, intruders=0, regional_agents=10, tasks=(("us-east", 120),), work_s=60.0
         ),
     ),
-    "steal_race": Scenario(
+    "steal_race": _three_regions(
         "agents in 3 regions compete for one region's tasks",
-        nodes=6,
         minutes=4.0,
-        strikes=lambda _hosts, _minutes: (),
-        latency="wan",
-        regions=("us-east", "us-west", "eu"),
         load=Load(
             0.0,
             0.0,
@@ -297,36 +302,21 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         "agents of two regions claim the same few tasks",
         nodes=10,
         minutes=5.0,
-        strikes=lambda _hosts, _minutes: (),
+        strikes=_no_faults,
         latency="wan",
         regions=("eu", "us-west"),
         load=_AGENTS,
     ),
-    "eu_helps": Scenario(
+    "eu_helps": _three_regions(
         "an idle region (EU) runs tasks for a busy one (US-East)",
-        nodes=6,
-        minutes=6.0,
-        strikes=lambda _hosts, _minutes: (),
-        latency="wan",
-        regions=("us-east", "us-west", "eu"),
         load=_HELPING,
     ),
-    "eu_stays_home": Scenario(
+    "eu_stays_home": _three_regions(
         "like `eu_helps`, but each region runs only its own tasks",
-        nodes=6,
-        minutes=6.0,
-        strikes=lambda _hosts, _minutes: (),
-        latency="wan",
-        regions=("us-east", "us-west", "eu"),
         load=evolve(_HELPING, stays_home=True),
     ),
-    "borrowed_rights": Scenario(
+    "borrowed_rights": _three_regions(
         "idle regions get temporary grants to run another's tasks",
-        nodes=6,
-        minutes=6.0,
-        strikes=lambda _hosts, _minutes: (),
-        latency="wan",
-        regions=("us-east", "us-west", "eu"),
         load=evolve(
             _HELPING,
             regional_agents=5,

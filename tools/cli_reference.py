@@ -14,7 +14,7 @@ from typing import Final
 import click
 
 from cli.group import COMMANDS, mesh
-from mesh.operations.spec import Operation
+from mesh.operations.spec import DENIED, MISSING, STOPPED, Operation
 from mesh.operations.specs import OPERATIONS
 
 PAGE: Final = Path(__file__).parent.parent / "docs/reference/cli.md"
@@ -29,7 +29,7 @@ Any command exits with 3 if something that you name does not exist, with 5 if it
 node and there is none, and with 6 if permission is denied.
 """
 #: The failures that the header describes, besides those that begin with `no such`.
-_COMMON_ERRORS: Final = {(5, "the node is not running"), (6, "permission denied")}
+_COMMON_ERRORS: Final = {MISSING, (3, "no such task"), STOPPED, DENIED}
 #: A longer description of a result is given once, and later commands refer to it.
 _REPEATED_CHARACTERS_MAX: Final = 30
 

@@ -23,7 +23,6 @@ from cli.commands.init import host_name
 from cli.commands.up_down import options_of, run_in_foreground, running_options
 from cli.output import reach
 from cli.output.cluster import join_progress
-from cli.parsing.addresses import Address
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType, read_text
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
@@ -91,16 +90,9 @@ def join(
     ticket: str | None,
     ticket_file: Any,
     name: str | None,
-    listen: tuple[Address, ...],
-    peers: tuple[Address, ...],
-    advertise: tuple[str, ...],
-    relays: tuple[str, ...],
-    mdns: bool | None,
-    reset: bool,
-    beat: float | None,
-    region: str | None,
     foreground: bool,
     timeout: float,
+    **flags: Any,
 ) -> None:
     """
     Join an existing mesh with a TICKET from `mesh invite`, and copy the mesh's data.
@@ -112,17 +104,7 @@ def join(
     the background.
     """
     tickets = _split_tickets(_ticket(app, ticket, ticket_file, name or host_name()))
-    options = options_of(
-        app,
-        listen=listen,
-        peers=peers,
-        advertise=advertise,
-        relays=relays,
-        mdns=mdns,
-        reset=reset,
-        beat=beat,
-        region=region,
-    )
+    options = options_of(app, **flags)
     options = _with_confirmed_relay(app, tickets[-1], options)
     from mesh.node.setup import OtherTicket  # noqa: PLC0415 - slow to import
 

@@ -16,8 +16,8 @@ from cli.output import landing as output
 from cli.parsing.options import command
 from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
+from cli.worker.lifecycle import keep_awake_option, start_lander
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
-from cli.worker.start_up import keep_awake_option, start_lander
 from mesh.core.errors import (
     Conflict,
     LocalError,

@@ -8,8 +8,7 @@ from cli import interrupts
 from cli.app import App
 from cli.parsing.options import command
 from simulations import command as simulation
-from simulations.report.report_data import as_data
-from simulations.report.writing import Measured
+from simulations.report.writing import Measured, as_data
 from simulations.run import Plan, Result
 from simulations.shrink import command_of
 

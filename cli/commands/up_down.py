@@ -148,21 +148,7 @@ def options_of(
     help="Record the node's inputs in DIR, to replay them when debugging. Keep DIR as private as "
     "the node's home.",
 )
-def up(
-    app: App,
-    *,
-    listen: tuple[Address, ...],
-    peers: tuple[Address, ...],
-    advertise: tuple[str, ...],
-    relays: tuple[str, ...],
-    mdns: bool | None,
-    reset: bool,
-    beat: float | None,
-    region: str | None,
-    foreground: bool,
-    http: tuple[Address, ...] | None,
-    record: Path | None,
-) -> None:
+def up(app: App, *, foreground: bool, **flags: Any) -> None:
     """
     Start the node in the background; `mesh down` stops it.
 
@@ -170,19 +156,7 @@ def up(
     starts.
     """
     app.home.open(app.home.path)
-    options = options_of(
-        app,
-        listen=listen,
-        peers=peers,
-        advertise=advertise,
-        relays=relays,
-        mdns=mdns,
-        reset=reset,
-        beat=beat,
-        region=region,
-        http=http,
-        record=record,
-    )
+    options = options_of(app, **flags)
     if foreground:
         run_in_foreground(app, options)
         return

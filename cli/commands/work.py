@@ -23,10 +23,9 @@ from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
 from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
 from cli.worker.git_options import git_options
+from cli.worker.lifecycle import keep_awake_option, note_unlanded, start_worker, worker_name
 from cli.worker.repository_option import RepositoryOption
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options, trust_option
-from cli.worker.start_up import keep_awake_option, start_worker, worker_name
-from cli.worker.unlanded import note_unlanded
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running

@@ -11,12 +11,20 @@ Source: Ongaro, Ousterhout, extended version, 2014, §5.2, §5.4.1, https://raft
 from __future__ import annotations
 
 from random import Random
+from typing import Final
 
 from capability.ids import NodeKey
 from crdt.classes import define
 from mesh.consensus.effects import RequestVote, SendMessage, Vote
 from mesh.consensus.log import NO_KEY, Log
-from mesh.consensus.timing import ELECTION_MS_MAX, ELECTION_MS_MIN
+
+#: The leader's heartbeat interval. Source: etcd's default, a tenth of its election timeout.
+BEAT_MS: Final = 100
+#: The range from which each election timeout is drawn.
+#: Source: §9.3 of the paper uses 150–300 ms on a quiet network and finds longer ones harmless.
+#: Twice that tolerates three lost heartbeats, and still replaces a dead leader within 1.5 s.
+ELECTION_MS_MIN: Final = 300
+ELECTION_MS_MAX: Final = 600
 
 
 @define

@@ -37,11 +37,10 @@ from mesh.consensus.effects import (
     TimeoutNow,
     Vote,
 )
-from mesh.consensus.election import Election
+from mesh.consensus.election import BEAT_MS, ELECTION_MS_MAX, Election
 from mesh.consensus.errors import NotLeader
 from mesh.consensus.leader import LeaderState
 from mesh.consensus.log import Entry, Log, Saved, Snapshot
-from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX
 from mesh.consensus.validation import STATE_BYTES_MAX, check, check_command
 from mesh.core.errors import UsageError
 

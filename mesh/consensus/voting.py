@@ -23,6 +23,7 @@ from crdt.codec import decode, encode
 from crdt.errors import CodecError
 from mesh.consensus.codec import read_tagged, write_tagged
 from mesh.consensus.effects import Append
+from mesh.consensus.election import ELECTION_MS_MAX
 from mesh.consensus.group import Group, MeshLog, Outgoing
 from mesh.consensus.log import NO_KEY
 from mesh.consensus.messages import (
@@ -40,7 +41,6 @@ from mesh.consensus.messages import (
     VoterMessage,
 )
 from mesh.consensus.persistence import GroupStorage, Meta
-from mesh.consensus.timing import ELECTION_MS_MAX
 from mesh.core.effects import Disconnect, Effect, Reply, Send
 from mesh.core.errors import Conflict, MeshError, ProtocolViolation, Unavailable, Unknown
 from mesh.core.inputs import Decide, DecideValue, Now, PassOn, Stands

@@ -8,7 +8,7 @@ else from the node: a handler is named by a string and imported on first use.
 
 # Annotations are not postponed here: NamedTuple would compile each string at every command start.
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from mesh.core.limits import TEXT_BYTES_MAX
 
@@ -17,6 +17,11 @@ if TYPE_CHECKING:
 
 ArgumentType: TypeAlias = Literal["text", "int", "number", "flag", "texts", "pairs"]
 Handler: TypeAlias = "Callable[[Context, Any], Awaitable[object]]"
+
+#: The failures that many operations list in their `errors`.
+MISSING: Final = (3, "no such item")
+STOPPED: Final = (5, "the node is not running")
+DENIED: Final = (6, "permission denied")
 
 
 class Argument(NamedTuple):

@@ -3,7 +3,7 @@
 import pytest
 from attrs import evolve
 
-from simulations.report import report_data
+from simulations.report import writing
 from simulations.report.writing import measure
 from simulations.run import Plan, simulate
 from simulations.scenarios import plan_of
@@ -25,7 +25,7 @@ def plan_with(*strikes):
 def test_the_title_and_the_convergence_figure_match_the_run(strike):
     measured = measure(plan_with(strike))
     result = measured.result
-    data = report_data.of_run(plan_with(strike), result, measured.meters)
+    data = writing.of_run(plan_with(strike), result, measured.meters)
     assert data["title"] == strike.split()[0] and not result.violations
     at_s, states = data["samples"]["at_s"], data["samples"]["states"]
     last_apart_s = max(at for at, count in zip(at_s, states, strict=True) if count > 1)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, STOPPED, Argument, Family, Operation
 
 #: A copy of `capability.limits.REASON_BYTES_MAX`. Importing it would load all of `capability` at
 #: the start of every command.
@@ -220,7 +220,7 @@ _ROLE: Final = Operation(
     text="Applies to future tickets and grants in the whole mesh. Existing grants are unchanged.",
     answer=_ROLE_ANSWER,
     needs="ADMIN",
-    errors=((2, "no such permission, or `read` is missing"), (6, "permission denied")),
+    errors=((2, "no such permission, or `read` is missing"), DENIED),
 )
 
 _APPROVE: Final = Operation(
@@ -331,7 +331,7 @@ _RESTRICT: Final = Operation(
     text="Example: `mesh restrict ada --role implementation`. A later call replaces the role.",
     answer="the role, with the permissions that the session now has",
     needs="DELEGATE",
-    errors=((5, "the role allows everything that this node may do"), (6, "permission denied")),
+    errors=((5, "the role allows everything that this node may do"), DENIED),
 )
 
 _AUDIT: Final = Operation(
@@ -387,7 +387,7 @@ TOKENS: Final = Family(
             "in one browser, once, within ten minutes. The address stays the same when the node "
             "restarts; `mesh up --http none` turns the server off.",
             answer="`url, expires_at`",
-            errors=((5, "the node is not running"),),
+            errors=(STOPPED,),
             has_custom_command=True,
         ),
         Operation(

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 
-_MISSING: Final = (3, "no such item")
-_DENIED: Final = (6, "permission denied")
 _NODE: Final = Argument(
     "node", required=True, place="TRIGGER", help="The trigger's id, from `mesh trigger list`."
 )
@@ -136,7 +134,7 @@ _ADD: Final = Operation(
     "trigger add cron '0 9 * * 1-5' --create 'Review the code'`.",
     answer=f"{_SHOWN}, and `existed` for an identical trigger; a list for a template",
     needs="CREATE",
-    errors=(_MISSING, _DENIED, (7, "there are too many triggers")),
+    errors=(MISSING, DENIED, (7, "there are too many triggers")),
 )
 
 
@@ -151,9 +149,9 @@ def _of_one(name: str, help_: str, text: str = "") -> Operation:
         answer="the trigger" + (", with `firings`: `at, about, makes`" if name == "test" else ""),
         needs="" if name == "test" else "WRITE",
         errors=(
-            _MISSING,
+            MISSING,
             (5, "the item is not a trigger"),
-            *(() if name == "test" else (_DENIED,)),
+            *(() if name == "test" else (DENIED,)),
         ),
     )
 
@@ -200,7 +198,7 @@ ESCALATION: Final = Family(
             text="The escalation ends when the task is done, or with `mesh escalation end`.",
             answer="the escalation, an item of kind `alert`",
             needs="CREATE",
-            errors=(_MISSING, (5, "no escalation path is set"), _DENIED),
+            errors=(MISSING, (5, "no escalation path is set"), DENIED),
             may="work",
         ),
         Operation(
@@ -240,7 +238,7 @@ ESCALATION: Final = Family(
             help="Set the contacts to notify, in order, when work is stuck.",
             answer=_ESCALATION + _OPEN,
             needs="WRITE",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
             may="work",
         ),
         Operation(
@@ -259,7 +257,7 @@ ESCALATION: Final = Family(
             effect="read",
             help="Show who is notified when work is stuck, and the open escalations.",
             answer=_ESCALATION + _OPEN,
-            errors=(_MISSING,),
+            errors=(MISSING,),
             may="read",
         ),
         Operation(
@@ -278,7 +276,7 @@ ESCALATION: Final = Family(
             help="End an escalation, so that no further contact is notified.",
             answer="the escalation",
             needs="WRITE",
-            errors=(_MISSING, (5, "the item is not an escalation"), _DENIED),
+            errors=(MISSING, (5, "the item is not an escalation"), DENIED),
             may="work",
         ),
     ),
@@ -300,7 +298,7 @@ QUESTIONS: Final = Family(
             "person's inbox, to this node's alert channels and along the escalation path.",
             answer=_RESULT,
             needs="WRITE and COMMENT",
-            errors=(_MISSING, (4, "another agent holds it"), (5, "it has ended"), _DENIED),
+            errors=(MISSING, (4, "another agent holds it"), (5, "it has ended"), DENIED),
             may="work",
             subtree=("node",),
         ),
@@ -314,7 +312,7 @@ QUESTIONS: Final = Family(
             text="The next attempt receives the question and the answer.",
             answer=_RESULT,
             needs="WRITE and COMMENT",
-            errors=(_MISSING, (5, "it has no open question"), _DENIED),
+            errors=(MISSING, (5, "it has no open question"), DENIED),
             may="work",
             subtree=("node",),
         ),
@@ -329,7 +327,7 @@ QUESTIONS: Final = Family(
             effect="read",
             help="List the questions that wait for an answer.",
             answer="a list of `task, text, by, at`",
-            errors=(_MISSING,),
+            errors=(MISSING,),
             may="read",
             subtree=("under",),
         ),
@@ -346,7 +344,7 @@ QUESTIONS: Final = Family(
             answer="`attempts`, `failure`, `questions` and `escalations` as `show` has them; "
             "`parents`, a list of `id, short, title, kind, description`; `prerequisites`, a list "
             "of `id, short, title, status, result, branch`",
-            errors=(_MISSING,),
+            errors=(MISSING,),
             may="read",
             subtree=("node",),
         ),

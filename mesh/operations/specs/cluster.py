@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, STOPPED, Argument, Family, Operation
 
 #: The default timeout of `sync --wait` and `leave`, in seconds.
 SYNC_S_DEFAULT: Final = 30.0
-_STOPPED: Final = (5, "the node is not running")
 
 _INVITE: Final = Operation(
     "invite",
@@ -65,7 +64,7 @@ _INVITE: Final = Operation(
     "other machine.",
     answer="`ticket, tickets, expires_at, role`",
     needs="DELEGATE",
-    errors=(_STOPPED, (6, "permission denied")),
+    errors=(STOPPED, DENIED),
 )
 
 FAMILY: Final = Family(
@@ -134,7 +133,7 @@ FAMILY: Final = Family(
             help="Synchronize with all connected peers now.",
             text='"In sync" means that the nodes exchanged digests and they matched.',
             answer="`in_sync, peers`",
-            errors=(_STOPPED, (7, "the nodes are not in sync within --timeout")),
+            errors=(STOPPED, (7, "the nodes are not in sync within --timeout")),
             may="read",
         ),
         Operation(
@@ -185,7 +184,7 @@ FAMILY: Final = Family(
             help="Rename this node throughout the mesh.",
             answer="`node_id, name, was`",
             needs="OWN",
-            errors=((4, "another member has that name"), (6, "permission denied")),
+            errors=((4, "another member has that name"), DENIED),
         ),
         Operation(
             "leave",

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 
-_MISSING: Final = (3, "no such item")
-_DENIED: Final = (6, "permission denied")
 _NODE: Final = Argument(
     "node",
     required=True,
@@ -88,7 +86,7 @@ FAMILY: Final = Family(
             "has no membrane.",
             answer=_SHOWN,
             needs="PLAN",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
         ),
         Operation(
             "membrane_show",
@@ -100,7 +98,7 @@ FAMILY: Final = Family(
                 "watch --outside`, nearest first."
             ),
             answer=f"a list of {_SHOWN}",
-            errors=(_MISSING,),
+            errors=(MISSING,),
         ),
         Operation(
             "membrane_remove",
@@ -113,7 +111,7 @@ FAMILY: Final = Family(
             ),
             answer=_SHOWN,
             needs="PLAN",
-            errors=((3, "the item has no membrane of its own"), _DENIED),
+            errors=((3, "the item has no membrane of its own"), DENIED),
         ),
     ),
     groups=(("membrane", "Filter the events that `mesh watch --outside` shows."),),

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 
 #: The coding agents whose hooks are supported.
 TOOLS: Final = ("claude", "codex", "cursor", "gemini", "opencode")
 
-_MISSING: Final = (3, "no such item")
-_DENIED: Final = (6, "permission denied")
 
 _PRIME: Final = Operation(
     "prime",
@@ -76,7 +74,7 @@ _DECIDE: Final = Operation(
     "database?' --choice SQLite --why 'No server to run'`.",
     answer=f"{_RECORD}, `question, choice, rationale, made_by`",
     needs="CREATE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("under", "supersedes"),
 )
@@ -94,7 +92,7 @@ _REMEMBER: Final = Operation(
     text="`mesh archive` removes it.",
     answer=f"{_RECORD}, `body`",
     needs="CREATE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("under",),
 )
@@ -136,7 +134,7 @@ _ERROR_ADD: Final = Operation(
     answer=f"{_RECORD}, `error, fix, root_cause, file`, and `known`: a list of similar errors that "
     "have a fix",
     needs="CREATE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("under",),
 )
@@ -179,7 +177,7 @@ _TELL: Final = Operation(
     help="Send a message to an agent, a machine, the agent working on a task, or everyone.",
     answer="`id, short, title, from, to, text, at, read_by`",
     needs="CREATE",
-    errors=((3, "no such recipient"), _DENIED),
+    errors=((3, "no such recipient"), DENIED),
     may="work",
 )
 
@@ -306,7 +304,7 @@ _REGISTER: Final = Operation(
     help="Register an agent before it claims its first task.",
     answer="the agent's item",
     needs="CREATE",
-    errors=(_DENIED,),
+    errors=(DENIED,),
     may="work",
 )
 
@@ -327,7 +325,7 @@ _EMIT: Final = Operation(
     "being created. To match it in a trigger, use `kind = report and title = TYPE`.",
     answer="the event's item",
     needs="CREATE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
 )
 

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 
-_MISSING: Final = (3, "no such item")
-_DENIED: Final = (6, "permission denied")
 _ON: Final = Argument(
     "on",
     option="--on/--under",
@@ -101,7 +99,7 @@ GATES: Final = Family(
             help="Add a gate: a check that tasks must pass before they are completed.",
             answer=_GATE,
             needs="PLAN",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
         ),
         Operation(
             "gate_list",
@@ -110,7 +108,7 @@ GATES: Final = Family(
             effect="read",
             help="List the gates, and the tasks completed without passing them.",
             answer="`gates`, a list of " + _GATE + "; `unattested`, a list of `id, short, title`",
-            errors=(_MISSING,),
+            errors=(MISSING,),
         ),
         Operation(
             "gate_remove",
@@ -120,7 +118,7 @@ GATES: Final = Family(
             help="Remove a gate, so that tasks no longer have to pass it.",
             answer="the removed gate",
             needs="PLAN",
-            errors=((3, "no such gate"), _DENIED),
+            errors=((3, "no such gate"), DENIED),
         ),
         Operation(
             "gate_check",
@@ -151,7 +149,7 @@ GATES: Final = Family(
                 "any tests that agents wrote."
             ),
             answer="`id, title, is_check, commit, findings, status`",
-            errors=(_MISSING, (5, "a gate failed"), (7, "the commit has not arrived yet")),
+            errors=(MISSING, (5, "a gate failed"), (7, "the commit has not arrived yet")),
         ),
         Operation(
             "gate_verdict",
@@ -189,7 +187,7 @@ GATES: Final = Family(
             help="Record whether a task's delivery passed its gates.",
             answer="the task that was checked",
             needs="APPROVE and CLAIM",
-            errors=(_MISSING, (5, "the task is not a check"), _DENIED),
+            errors=(MISSING, (5, "the task is not a check"), DENIED),
         ),
     ),
     groups=(("gate", "Manage the checks that tasks must pass."),),
@@ -258,7 +256,7 @@ PLANS: Final = Family(
             text="The plan starts in its first phase and replaces any existing plan on that item.",
             answer=_PLAN,
             needs="PLAN",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
         ),
         Operation(
             "plan_show",
@@ -271,7 +269,7 @@ PLANS: Final = Family(
             effect="read",
             help="Show the plans of an item and its ancestors, nearest first.",
             answer=f"a list of {_PLAN}",
-            errors=(_MISSING,),
+            errors=(MISSING,),
         ),
         Operation(
             "plan_phase",
@@ -295,7 +293,7 @@ PLANS: Final = Family(
             ),
             answer=_PLAN,
             needs="PLAN",
-            errors=((3, "there is no plan"), _DENIED),
+            errors=((3, "there is no plan"), DENIED),
         ),
         Operation(
             "plan_check",
@@ -328,7 +326,7 @@ PLANS: Final = Family(
             text="A violation is reported to the planner, as it is by the coding agent and git "
             "hooks.",
             answer="a list of `path, file`; `file` is the path within the repository",
-            errors=(_MISSING, (5, "plan_violation: the plan does not allow it")),
+            errors=(MISSING, (5, "plan_violation: the plan does not allow it")),
         ),
     ),
     groups=(("plan", "Restrict which files may be changed, by phase and agent."),),
@@ -372,7 +370,7 @@ _SET: Final = Operation(
     "other may each spend the remainder.",
     answer=_BUDGET,
     needs="PLAN",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
 )
 
 _SHOW: Final = Operation(
@@ -382,7 +380,7 @@ _SHOW: Final = Operation(
     effect="read",
     help="Show budgets and how much of them is used.",
     answer=f"a list of {_BUDGET}",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
     subtree=("node",),
 )
@@ -395,7 +393,7 @@ _REMOVE: Final = Operation(
     help="Remove the budget of a subtree.",
     answer="`id, short, title`",
     needs="PLAN",
-    errors=(_MISSING, (5, "it has no budget"), _DENIED),
+    errors=(MISSING, (5, "it has no budget"), DENIED),
 )
 
 _RECORD: Final = Operation(
@@ -437,7 +435,7 @@ _RECORD: Final = Operation(
     ),
     answer="`id, short, title, attempt, usage`",
     needs="WRITE or APPROVE",
-    errors=(_MISSING, (5, "the attempt did not run on this node"), _DENIED),
+    errors=(MISSING, (5, "the attempt did not run on this node"), DENIED),
     may="work",
     subtree=("node",),
 )
@@ -459,7 +457,7 @@ _CORRECT: Final = Operation(
     "usage correct 4ozx --cost 0.42`.",
     answer=_RECORD.answer,
     needs="PLAN",
-    errors=(_MISSING, (5, "the task has no such run"), _DENIED),
+    errors=(MISSING, (5, "the task has no such run"), DENIED),
 )
 
 BUDGETS: Final = Family(

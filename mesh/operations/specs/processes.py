@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import STOPPED, Argument, Family, Operation
 
-_STOPPED: Final = (5, "the node is not running")
 _MISSING: Final = (3, "no such process on this node")
 _PROCESS: Final = "as in `ps`"
 #: A process identifier has at most 22 bits on Linux.
@@ -93,7 +92,7 @@ _SPAWN: Final = Operation(
     errors=(
         (4, "a process with that name is running"),
         (5, "the program is not allowed"),
-        _STOPPED,
+        STOPPED,
     ),
 )
 
@@ -114,7 +113,7 @@ FAMILY: Final = Family(
             text="It is listed and can be stopped, but is never restarted, and it keeps running "
             "when the node stops.",
             answer=_PROCESS,
-            errors=((3, "no such process"), _STOPPED),
+            errors=((3, "no such process"), STOPPED),
         ),
         Operation(
             "ps",
@@ -175,7 +174,7 @@ FAMILY: Final = Family(
             text="A task's output is that of its `mesh work` command, on any node. Process "
             "names are matched first.",
             answer="`text, place, over, attempt`; a transcript also has `entries`",
-            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), STOPPED),
         ),
         Operation(
             "stop",
@@ -184,7 +183,7 @@ FAMILY: Final = Family(
             help="Stop a program that the node supervises, and its child processes.",
             text="It is asked to terminate, and killed after 5 seconds.",
             answer=_PROCESS,
-            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), STOPPED),
         ),
         Operation(
             "restart",
@@ -192,7 +191,7 @@ FAMILY: Final = Family(
             (_NAME,),
             help="Restart a supervised program, or start it if it has ended.",
             answer=_PROCESS,
-            errors=(_MISSING, (5, "it runs on another node"), _STOPPED),
+            errors=(_MISSING, (5, "it runs on another node"), STOPPED),
         ),
     ),
 )

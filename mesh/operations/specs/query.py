@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 from mesh.operations.specs.tree import LISTED
 
 #: Cards in one column of the board.
@@ -13,7 +13,6 @@ CARDS_MAX: Final = 2_000
 GRAPH_TASKS_MAX: Final = 300
 
 _UNDER: Final = Argument("under", value="ITEM", help="Only the tasks in this subtree.")
-_MISSING: Final = (3, "no such item")
 _STAGES: Final = (
     *("waiting", "ready", "running", "review", "landing", "done"),
     *("needs_answer", "paused", "failed", "cancelled"),
@@ -40,7 +39,7 @@ _REPORT: Final = Operation(
     "`by` is a list of `who, is_agent, finished, took_s`; the tasks in "
     "`last` have `by, at, took_s, landed_on, landing, flags`, and those in `failed` a "
     "`reason`",
-    errors=((3, "no such item"),),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -72,7 +71,7 @@ _VIEW_SAVE: Final = Operation(
     text="An existing view with that name is replaced.",
     answer="`id, name, where, sort, fields, below`",
     needs="WRITE",
-    errors=((2, "the query is invalid"), (6, "permission denied")),
+    errors=((2, "the query is invalid"), DENIED),
 )
 
 _VIEW_SHOW: Final = Operation(
@@ -144,7 +143,7 @@ _BOARD: Final = Operation(
     text="`stuck` needs a person, and `waiting` waits for other tasks or a time. Those that are "
     "ready or waiting are sorted by urgency, the others latest first.",
     answer="`under`, `paused`, and `columns`, each with its `count` and `tasks`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -168,7 +167,7 @@ _SUMMARY: Final = Operation(
     help="Summarize a period: outcomes, usage by worker and machine, and time series.",
     answer="`since, until, done, failed, duplicated, usage, workers, machines, series, "
     "landings, flagged, returned, outcomes`",
-    errors=(_MISSING, (2, "the period is not valid")),
+    errors=(MISSING, (2, "the period is not valid")),
     may="read",
 )
 
@@ -188,7 +187,7 @@ _CAUSES: Final = Operation(
     is_command=False,
     help="List what holds up work, with the next step; those that need a person come first.",
     answer="a list of `key, code, message, hint, needs_person, is_alert, since, by, count, tasks`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -212,7 +211,7 @@ _GRAPH: Final = Operation(
     help="Return the dependencies between tasks, and the tasks that block the most.",
     text="For a larger graph, it returns the tasks that are nearest to the worst blockers.",
     answer="`under, count, tasks, blockers`; a task has `id, short, title, stage, needs, blocks`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, Argument, Family, Operation
 from mesh.operations.specs.tree import ARCHIVE, BRIEF, FILTERS, UPDATE, WORKNODES_MAX
 
-_MISSING: Final = (3, "no such item")
 _HELD: Final = (4, "another agent has claimed it")
 _LOST: Final = (4, "the caller's claim has ended")
 _NOT_READY: Final = (5, "it has ended, or has open dependencies")
-_DENIED: Final = (6, "permission denied")
 
 _NODES: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path.", is_multiple=True
@@ -180,7 +178,7 @@ _READY: Final = Operation(
     ),
     answer="a list of tasks; with --claim the claimed task, or null",
     needs="CLAIM for --claim",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="read",
     subtree=("under",),
 )
@@ -197,7 +195,7 @@ _CLAIM: Final = Operation(
     "`mesh ready --claim` claims the most urgent task.",
     answer=_CLAIMED,
     needs="CLAIM",
-    errors=(_MISSING, _HELD, _NOT_READY, _DENIED),
+    errors=(MISSING, _HELD, _NOT_READY, DENIED),
     may="work",
     subtree=("node",),
 )
@@ -211,7 +209,7 @@ _RENEW: Final = Operation(
     help="Check that your claim on a task is still valid.",
     text="Claims need no renewal: the node sends heartbeats for its agents.",
     answer=_CLAIMED,
-    errors=(_MISSING, _LOST),
+    errors=(MISSING, _LOST),
     may="read",
     subtree=("node",),
 )
@@ -235,7 +233,7 @@ _RELEASE: Final = Operation(
     help="Release a claimed task, so that others can take it.",
     answer=_CLAIMED,
     needs="CLAIM, with --force APPROVE",
-    errors=(_MISSING, _HELD, (5, "it is not claimed"), _DENIED),
+    errors=(MISSING, _HELD, (5, "it is not claimed"), DENIED),
     may="work",
     subtree=("node",),
 )
@@ -265,7 +263,7 @@ _PROGRESS: Final = Operation(
     "4ozx 40 --note 'Parser done'`.",
     answer=_CLAIMED,
     needs="WRITE",
-    errors=(_MISSING, _LOST, _DENIED),
+    errors=(MISSING, _LOST, DENIED),
     may="work",
     subtree=("node",),
 )
@@ -316,7 +314,7 @@ _DONE: Final = Operation(
     "'Fixed the timeout'`.",
     answer=f"{_CLAIMED}, with --claim-next `next`; `checked_by` if it has to pass gates first",
     needs="CLAIM",
-    errors=(_MISSING, _HELD, (5, "it is not ready, or the work violates the plan"), _DENIED),
+    errors=(MISSING, _HELD, (5, "it is not ready, or the work violates the plan"), DENIED),
     may="work",
     subtree=("under", "node"),
 )
@@ -333,7 +331,7 @@ _FAIL: Final = Operation(
     "fail 4ozx --reason 'The tests time out'`.",
     answer=f"{_CLAIMED}, and `known`: fixes for the same error, as in `error find`",
     needs="CLAIM",
-    errors=(_MISSING, _LOST, _HELD, _DENIED),
+    errors=(MISSING, _LOST, _HELD, DENIED),
     may="work",
     subtree=("node",),
 )
@@ -361,7 +359,7 @@ _BACKLOG: Final = Operation(
     text="`later` tasks are deferred, and `waiting` ones have open dependencies. `stuck` tasks "
     "need a person: they have failed permanently, are blocked or have expired.",
     answer="`ready, claimed, later, waiting, stuck`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
     subtree=("under",),
 )
@@ -393,7 +391,7 @@ _STEAL: Final = Operation(
     answer="the item with `claim`, or null if no other region has anything ready; with "
     "`allow` or `deny`: `swarm, allowed`",
     needs="CLAIM; DELEGATE for `--allow` and `--deny`",
-    errors=((5, "this node is in no region"), _DENIED),
+    errors=((5, "this node is in no region"), DENIED),
     may="work",
     subtree=("under",),
 )
@@ -457,7 +455,7 @@ BREAKDOWNS: Final = Family(
             "that has the permission PLAN approves a valid breakdown.",
             answer="`id, short, title, required`",
             needs="PLAN and WRITE to set it",
-            errors=(_MISSING, (6, "permission denied")),
+            errors=(MISSING, DENIED),
         ),
         Operation(
             "breakdown_check",
@@ -470,7 +468,7 @@ BREAKDOWNS: Final = Family(
             is_command=False,
             help="Validate a breakdown of a goal, without proposing it.",
             answer="a list of errors",
-            errors=(_MISSING,),
+            errors=(MISSING,),
         ),
     ),
     groups=(("breakdown", "Control how goals are broken down into subtasks."),),
@@ -484,7 +482,7 @@ _DEP_ADD: Final = Operation(
     help="Make a task depend on other tasks.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "the dependencies would form a cycle"), _DENIED),
+    errors=(MISSING, (5, "the dependencies would form a cycle"), DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -497,7 +495,7 @@ _DEP_REMOVE: Final = Operation(
     help="Remove dependencies from a task.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
+    errors=(MISSING, (5, "the task has no such dependency"), DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -512,7 +510,7 @@ _DEP_WAIVE: Final = Operation(
     "record, and `mesh dep add` reinstates it.",
     answer="the task with `why` and `waits_for`",
     needs="WRITE",
-    errors=(_MISSING, (5, "the task has no such dependency"), _DENIED),
+    errors=(MISSING, (5, "the task has no such dependency"), DENIED),
     may="work",
     subtree=("node", "on"),
 )
@@ -524,7 +522,7 @@ _DEP_TREE: Final = Operation(
     effect="read",
     help="Show a task's direct and indirect dependencies.",
     answer="a list of items, each with its `depth`, `is_open` and `waived`; the task first",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -554,7 +552,7 @@ _ARTIFACTS: Final = Operation(
     text="Those of the task itself come last. With --save, the files of each dependency go into a "
     "subfolder named by its id.",
     answer="a list of `task, title, kind, document, by, at, branch, text, file, path`",
-    errors=(_MISSING, (4, "a different file has that path"), (7, "a file is not reachable")),
+    errors=(MISSING, (4, "a different file has that path"), (7, "a file is not reachable")),
     may="read",
 )
 
@@ -573,7 +571,7 @@ _ASSIGN: Final = Operation(
     "`mesh list --mine` lists your assignments.",
     answer="the task",
     needs="WRITE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("node",),
 )
@@ -598,7 +596,7 @@ _HANDOFF: Final = Operation(
     errors=(
         (3, "no such item or recipient"),
         (4, "another agent has claimed it"),
-        _DENIED,
+        DENIED,
     ),
     may="work",
 )
@@ -617,7 +615,7 @@ _REDRIVE: Final = Operation(
     help="Requeue failed or expired tasks.",
     answer="a list of the tasks",
     needs="WRITE",
-    errors=(_MISSING, (5, "the task has neither failed nor expired"), _DENIED),
+    errors=(MISSING, (5, "the task has neither failed nor expired"), DENIED),
     may="work",
     subtree=("node",),
 )
@@ -649,7 +647,7 @@ _WAIT: Final = Operation(
     help="Wait until an item reaches a status.",
     answer="the item, with `reached`",
     errors=(
-        _MISSING,
+        MISSING,
         (5, "it ended with another status, or the node is not running"),
         (7, "the timeout expired"),
     ),
@@ -719,7 +717,7 @@ REVIEW: Final = Family(
             answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
             "document, subtasks`; with a decision, the task",
             needs="APPROVE and CLAIM for a decision; PLAN and WRITE for one on a breakdown",
-            errors=(_MISSING, (5, "it is not in review"), _DENIED),
+            errors=(MISSING, (5, "it is not in review"), DENIED),
             may="work",
             subtree=("node",),
         ),
@@ -732,7 +730,7 @@ REVIEW: Final = Family(
             text="Running tasks finish. A task can still be claimed by its id.",
             answer="the item with `running`, the number of its tasks that are still claimed",
             needs="WRITE",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
             may="work",
             subtree=("node",),
         ),
@@ -744,7 +742,7 @@ REVIEW: Final = Family(
             help="Offer the tasks of a paused subtree to agents again.",
             answer="the item",
             needs="WRITE",
-            errors=(_MISSING, _DENIED),
+            errors=(MISSING, DENIED),
             may="work",
             subtree=("node",),
         ),
@@ -763,7 +761,7 @@ def _write(name: str, help_: str, *arguments: Argument, text: str = "") -> Opera
         text=text,
         answer="the item",
         needs="WRITE",
-        errors=(_MISSING, (5, "its state does not allow it"), _DENIED),
+        errors=(MISSING, (5, "its state does not allow it"), DENIED),
         may="work",
         subtree=("node",),
     )
@@ -827,7 +825,7 @@ SHORTCUTS: Final = Family(
             acts=True,
             help=("Explain why a task waits, following its blockers to the root cause."),
             answer="a list of `id, short, title, stage, why, wait, depth`; the first is the task",
-            errors=(_MISSING,),
+            errors=(MISSING,),
             may="read",
             subtree=("node",),
         ),
@@ -859,7 +857,7 @@ SHORTCUTS: Final = Family(
             help="Show recent activity, newest first.",
             text="`mesh history ITEM` shows every write to one item.",
             answer="a list of `at, by, action, fields, id, short, title`",
-            errors=(_MISSING,),
+            errors=(MISSING,),
             may="read",
             subtree=("node",),
         ),
@@ -885,7 +883,7 @@ SHORTCUTS: Final = Family(
             '\'[{"title": "Schema"}, {"title": "API", "after": ["Schema"], "priority": 1}]\'`.',
             answer="a list of `id, short, title, ref, depth`",
             needs="CREATE",
-            errors=(_MISSING, (5, "the dependencies form a cycle"), _DENIED),
+            errors=(MISSING, (5, "the dependencies form a cycle"), DENIED),
             may="work",
             subtree=("under",),
         ),

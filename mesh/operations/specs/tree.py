@@ -5,15 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.core.event_types import EVENT_TYPES
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, MISSING, STOPPED, Argument, Family, Operation
 
 #: Items in one response, about 30 MB of JSON. Use an export for more.
 WORKNODES_MAX: Final = 20_000
 #: Entries in one `history` response. A busy item has thousands.
 ENTRIES_MAX: Final = 10_000
 
-_MISSING: Final = (3, "no such item")
-_DENIED: Final = (6, "permission denied")
 
 _NODE: Final = Argument(
     "node", required=True, place="ITEM", help="The item's id, id prefix or path."
@@ -141,7 +139,7 @@ _CREATE: Final = Operation(
     "an existing item is returned unchanged. `mesh batch` creates many at once.",
     answer="the item, with `existed`: whether the key was already in use",
     needs="CREATE",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("under", "after"),
 )
@@ -158,7 +156,7 @@ _SHOW: Final = Operation(
     "siblings), `attempts`, `failure`, `questions`, `escalations`, its `target` branch, `wait`, "
     "`landing` and `flags`. Also the attached `files`, the subtree's `usage`, the `budgets` that "
     "apply, and any non-default `levels`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
     subtree=("node",),
 )
@@ -239,7 +237,7 @@ _LIST: Final = Operation(
     "web`. A repeated filter matches any of its values. "
     "For the syntax of --where, see docs/guides/queries.md.",
     answer="a list of items; with --fields, of `id, short` and those fields",
-    errors=(_MISSING, (5, "the item named by --past is not in the results")),
+    errors=(MISSING, (5, "the item named by --past is not in the results")),
     may="read",
     subtree=("under", "past"),
 )
@@ -255,7 +253,7 @@ _TREE: Final = Operation(
     effect="read",
     help="Show a subtree as an outline.",
     answer="a list of items, parents first, each with its `depth`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
     subtree=("node",),
 )
@@ -335,9 +333,9 @@ UPDATE: Final = Operation(
     answer="the item",
     needs="WRITE",
     errors=(
-        _MISSING,
+        MISSING,
         (4, "another writer changed a field that voters decide"),
-        _DENIED,
+        DENIED,
         (7, "no majority of the voters is reachable"),
     ),
     may="work",
@@ -354,7 +352,7 @@ _COMMENT: Final = Operation(
     text="`mesh show` displays the comments. Example: `mesh comment 4ozx 'Also fails on ARM'`.",
     answer="the item",
     needs="COMMENT",
-    errors=(_MISSING, _DENIED),
+    errors=(MISSING, DENIED),
     may="work",
     subtree=("node",),
 )
@@ -373,7 +371,7 @@ _MOVE: Final = Operation(
     text="Example: `mesh move 4ozx --under website`.",
     answer="the item",
     needs="WRITE",
-    errors=(_MISSING, (5, "it is the root, or the move would create a cycle"), _DENIED),
+    errors=(MISSING, (5, "it is the root, or the move would create a cycle"), DENIED),
     may="work",
     subtree=("node", "under"),
 )
@@ -387,7 +385,7 @@ ARCHIVE: Final = Operation(
     text="Nothing is erased. `mesh unarchive` restores it.",
     answer="the item",
     needs="ARCHIVE",
-    errors=(_MISSING, (5, "it is the root"), _DENIED),
+    errors=(MISSING, (5, "it is the root"), DENIED),
     may="work",
     subtree=("node",),
 )
@@ -407,7 +405,7 @@ _HISTORY: Final = Operation(
     "writes with the reason.",
     answer="a list of `at, by, session, session_name, entry, counts, reason, did, field, value`, "
     "and `text` of results",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
     subtree=("node",),
 )
@@ -441,7 +439,7 @@ _ORDER: Final = Operation(
     "the second write had received the first, and `concurrent` that neither had received the "
     "other.",
     answer="`order` (before, after, same, concurrent), `first` and `second`: `entry, at, by`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -463,7 +461,7 @@ _EXPORT: Final = Operation(
     text="Each JSON line matches `mesh show --json`. Text is escaped, so that it cannot become a "
     "spreadsheet formula or Markdown markup.",
     answer="`count, text`",
-    errors=(_MISSING,),
+    errors=(MISSING,),
     may="read",
 )
 
@@ -514,7 +512,7 @@ _WATCH: Final = Operation(
     help="Print events as they happen.",
     text="Watches ITEM's subtree, or the whole mesh, until interrupted.",
     answer="a stream of `type, cursor, at, hlc, by, session, node, short, title, data`",
-    errors=(_MISSING, (5, "the node is not running"), (7, "the node has stopped")),
+    errors=(MISSING, STOPPED, (7, "the node has stopped")),
     may="read",
     subtree=("node",),
 )
@@ -588,7 +586,7 @@ KINDS: Final = Family(
             text="Existing definitions are kept. Built-in kinds cannot be changed.",
             answer=_ANSWER,
             needs="ADMIN",
-            errors=((4, "a built-in kind has that name"), (6, "permission denied")),
+            errors=((4, "a built-in kind has that name"), DENIED),
         ),
     ),
     groups=(("kind", "List or add kinds of items."),),
@@ -615,7 +613,7 @@ REDACTION: Final = Family(
             "history. Example: `mesh redact 4ozx --file -`.",
             answer="the item, with `redacted` and the `overwritten` fields",
             needs="ADMIN",
-            errors=((3, "the text is not in the item's history"), (6, "permission denied")),
+            errors=((3, "the text is not in the item's history"), DENIED),
         ),
     ),
 )

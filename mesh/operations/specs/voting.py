@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from mesh.operations.spec import Argument, Family, Operation
+from mesh.operations.spec import DENIED, Argument, Family, Operation
 
 _WHO: Final = Argument("who", required=True, place="NODE", help="The node's name or id prefix.")
 _UNDER: Final = Argument(
@@ -49,7 +49,7 @@ FAMILY: Final = Family(
             errors=(
                 (3, "no such node"),
                 (5, "too many voters, or the node cannot vote"),
-                (6, "permission denied"),
+                DENIED,
             ),
         ),
         Operation(
@@ -64,7 +64,7 @@ FAMILY: Final = Family(
             text="Open tasks move as with `add`. Add the replacement first.",
             answer=_STAY,
             needs="ADMIN",
-            errors=((3, "the node is not a voter there"), (6, "permission denied")),
+            errors=((3, "the node is not a voter there"), DENIED),
         ),
         Operation(
             "voters_list",
@@ -139,7 +139,7 @@ FAMILY: Final = Family(
             "frequent.",
             answer=_LEVELS,
             needs="ADMIN",
-            errors=((5, "no voters are configured"), (6, "permission denied")),
+            errors=((5, "no voters are configured"), DENIED),
         ),
         Operation(
             "levels_list",

@@ -19,7 +19,7 @@ from mesh.consensus import (
     Snapshot,
     Vote,
 )
-from mesh.consensus.timing import ELECTION_MS_MAX
+from mesh.consensus.election import ELECTION_MS_MAX
 from tests.mesh.consensus.group import A, B, C
 
 #: Later than any initial election timeout.

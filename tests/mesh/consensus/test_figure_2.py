@@ -20,7 +20,7 @@ from mesh.consensus import (
     Vote,
     log,
 )
-from mesh.consensus.timing import BEAT_MS, ELECTION_MS_MAX, ELECTION_MS_MIN
+from mesh.consensus.election import BEAT_MS, ELECTION_MS_MAX, ELECTION_MS_MIN
 from tests.mesh.consensus.group import A, B, C, D, E
 from tests.mesh.consensus.single_voter import (
     LATE,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesh.consensus import NotLeader, log
-from mesh.consensus.timing import BEAT_MS
+from mesh.consensus.election import BEAT_MS
 from tests.mesh.consensus.group import A, B, C, Group
 
 

@@ -11,7 +11,7 @@ from attrs import evolve
 from cli import overview
 from cli.output import memory, monitoring, query, tree
 from cli.output import tasks as shortcuts
-from cli.worker.unlanded import _lines
+from cli.worker.lifecycle import _lines
 from mesh.features.monitoring import monitor
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
