@@ -75,14 +75,17 @@ def _read(content: Content, job: ReadRange) -> RangeRead:
     return RangeRead(job.job, size, data)
 
 
-def _pack(paths: list[Path | None]) -> bytes | None:
+def _pack(sources: list[Path | bytes | None]) -> bytes | None:
     """Return the pack of those files that can be read and fit; None if there is none."""
     files: list[bytes | None] = []
     room = CONTENT_BYTES_MAX
-    for path in paths:
+    for source in sources:
         files.append(None)
-        if path is not None:
-            with suppress(OSError), path.open("rb", buffering=0) as file:
+        if isinstance(source, bytes):
+            if len(source) <= room:
+                files[-1], room = source, room - len(source)
+        elif source is not None:
+            with suppress(OSError), source.open("rb", buffering=0) as file:
                 if (size := os.fstat(file.fileno()).st_size) <= room:
                     files[-1], room = file.read(size), room - size
     return encode_pack(files) if any(file is not None for file in files) else None

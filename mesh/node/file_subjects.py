@@ -20,6 +20,7 @@ from mesh.storage.blobs import BlobStore
 from mesh.transfer.packs import PREFIX_BYTES
 from mesh.worknode.files import file_record
 from mesh.worknode.names import index_of
+from mesh.worknode.result_logs import log_from_result
 from mesh.worknode.text import id_text
 
 _FILE: Final = b"\x00"
@@ -31,8 +32,8 @@ _RUN: Final = struct.Struct(">16s32sQ")
 #: The content of a log's state: a `LogState`, and the log's size.
 _STATE: Final = struct.Struct(">BQ")
 
-#: A file, the bytes of an answer, the files of a pack, or nothing.
-Content: TypeAlias = Path | bytes | list[Path | None] | None
+#: A file or its bytes, the files of a pack, or nothing.
+Content: TypeAlias = Path | bytes | list[Path | bytes | None] | None
 
 
 class LogState(IntEnum):
@@ -108,9 +109,12 @@ def content_of(home: Path, replica: Replica, subject: bytes) -> Content:
     return None
 
 
-def _blob_of(home: Path, replica: Replica, file_id: WorknodeId) -> Path | None:
+def _blob_of(home: Path, replica: Replica, file_id: WorknodeId) -> Path | bytes | None:
     record = file_record(replica.store, file_id)
-    return None if record is None or record.is_deleted else BlobStore.of(home).path(record.digest)
+    if record is None or record.is_deleted:
+        return None
+    path = BlobStore.of(home).path(record.digest)
+    return path if path.exists() else log_from_result(replica.store, record)
 
 
 def _state_of(path: Path) -> bytes:

@@ -42,9 +42,9 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         is_old = type(peer) is ReleasedMachine
         assert row["version"] == (release if is_old else VERSION)
-        expected = []
-        if release == "0.1.0":
-            expected = ["files", "confirm claims", "progress"] if is_old else ["upgrade this one"]
+        expected = [] if is_old else ["upgrade this one"]
+        if release == "0.1.0" and is_old:
+            expected = ["files", "confirm claims", "progress"]
         for words, problem in zip(expected, row["problems"], strict=True):
             assert words in problem
 

@@ -16,6 +16,7 @@ from mesh.features.files.views import holders
 from mesh.node.file_subjects import file_subject
 from mesh.operations.context import Context
 from mesh.worknode.files import FileRecord, file_record
+from mesh.worknode.result_logs import log_from_result
 
 #: The interval of progress reports, and the pause between two searches for a holder.
 _POLL_S: Final = 0.5
@@ -44,6 +45,17 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
             return
         node.log(Log("warning", "file.corrupted", (("sha256", record.digest.hex()),)))
         (await storage.index()).changed.add(record.id)
+    if (content := log_from_result(node.replica.store, record)) is not None:
+        async with storage.reserve(record.size):
+            await storage.run(storage.blobs.add_all, {record.digest: content})
+    else:
+        await _fetch(context, record, wait_s)
+    # It may have been deleted meanwhile.
+    (await storage.index()).changed.add(record.id)
+    _still_live(context, record)
+
+
+async def _fetch(context: Context, record: FileRecord, wait_s: float) -> None:
     if not context.is_running:
         raise _unreachable(context, record, "this node is not running", "run `mesh up`")
     give_up_s = trio.current_time() + wait_s
@@ -55,9 +67,6 @@ async def ensure_local(context: Context, record: FileRecord, wait_s: float = 0) 
             hint = "start one of those nodes, or try again later; `mesh peers` shows who is online"
             raise _unreachable(context, record, error.message, hint)
         await trio.sleep(_POLL_S)
-    # It may have been deleted meanwhile.
-    (await storage.index()).changed.add(record.id)
-    _still_live(context, record)
 
 
 async def _download(context: Context, record: FileRecord) -> MeshError | None:

@@ -42,6 +42,7 @@ from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.placement import copy_delay_s, is_surplus
 from mesh.worknode.file_index import FileIndex
 from mesh.worknode.files import COPIES, INTERNAL_ROLES, ROLE_LOG, FileRecord, file_record
+from mesh.worknode.result_logs import log_from_result
 from mesh.worknode.text import id_text
 
 #: How often changed records are looked at, and how often all of them.
@@ -58,7 +59,8 @@ ABSENT_S: Final = 600.0
 STEADY_S: Final = 7 * DAY_S
 #: The pause after a failed download. It doubles up to `SWEEP_S`.
 RETRY_S: Final = 5.0
-#: The least time between two confirmations of logs, patches and the like, so that they form packs.
+#: While their author works on tasks, logs, patches and the like are copied at most this often, so
+#: that they form packs.
 GATHER_S: Final = 5.0
 #: Such files go to the same members if one node attached them within this time.
 _PLACEMENT_MS: Final = 60_000
@@ -75,7 +77,8 @@ class _PendingCopy:
     """When this node will next try to copy an attached file that has too few replicas."""
 
     due_s: float
-    is_internal: bool
+    #: The node that attached it, if it may wait for a pack.
+    author: NodeKey | None
     retry_s: float = RETRY_S
 
 
@@ -166,7 +169,7 @@ class Replicator:
             self._schedule_copy(record, is_stored=is_stored)
         elif not is_stored:
             async with self.storage.lock:
-                if not blobs.has(digest):
+                if not self.storage.has(record):
                     await node.submit([self._withdrawal(record)])
         elif is_sweep and not is_kept and self._is_surplus([record]):
             await self._remove_if_surplus(digest)
@@ -210,7 +213,7 @@ class Replicator:
             self._pending.pop(record.id, None)
             return
         due_s = trio.current_time() + (0 if is_stored else delay_s)
-        new = _PendingCopy(due_s, record.role in INTERNAL_ROLES)
+        new = _PendingCopy(due_s, record.author if record.role in INTERNAL_ROLES else None)
         pending = self._pending.setdefault(record.id, new)
         pending.due_s = min(pending.due_s, due_s)
         self._has_work.set()
@@ -269,11 +272,13 @@ class Replicator:
         now_s, online = trio.current_time(), self._online()
         due = {key: pending for key, pending in self._pending.items() if pending.due_s <= now_s}
         if now_s < self._gather_until_s and len(due) < ENTRY_FILES_MAX:
-            due = {key: pending for key, pending in due.items() if not pending.is_internal}
+            authors = {pending.author for pending in due.values() if pending.author}
+            working = {author for author in authors if self.node.tasks.claimed([author])}
+            due = {key: pending for key, pending in due.items() if pending.author not in working}
         records, slices = [], TimeSlices(self.node)
         for file_id in due:
             record = self._still_needed(file_id)
-            if record and (record.holders & online or self.storage.blobs.has(record.digest)):
+            if record and (record.holders & online or self.storage.has(record)):
                 records.append(record)
             await slices.next()
         for pack in packs_of(records):
@@ -282,9 +287,10 @@ class Replicator:
             self._gather_until_s = trio.current_time() + GATHER_S
 
     async def _copy(self, records: list[FileRecord]) -> None:
-        node, blobs = self.node, self.storage.blobs
-        missing = [record for record in records if not blobs.has(record.digest)]
-        intact = await fetch_packs(node, missing)
+        node, blobs, store = self.node, self.storage.blobs, self.node.replica.store
+        intact = {record.digest for record in records if log_from_result(store, record)}
+        missing = [one for one in records if one.digest not in intact and not blobs.has(one.digest)]
+        intact |= await fetch_packs(node, missing)
         for record in records:
             # Another member may have taken it during an earlier download.
             if record.digest not in intact and self._still_needed(record.id):
@@ -303,7 +309,7 @@ class Replicator:
             writes = [
                 AddToSet(record.id, NS_COMMENT, COPIES, node.node_key)
                 for record in records
-                if self._still_needed(record.id) and self.storage.blobs.has(record.digest)
+                if self._still_needed(record.id) and self.storage.has(record)
             ]
             if writes:
                 await node.submit(writes)

@@ -16,6 +16,8 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.storage.blobs import BlobInfo, BlobStore
 from mesh.storage.schema import storage_error
 from mesh.worknode.file_index import FileIndex
+from mesh.worknode.files import FileRecord
+from mesh.worknode.result_logs import log_from_result
 
 #: Files may not take the last of the disk: the log needs it.
 DISK_RESERVE_BYTES: Final = 256 * 1024 * 1024
@@ -84,6 +86,11 @@ class FileStorage:
             return await trio.to_thread.run_sync(work, *args)
         except OSError as error:
             raise storage_error(self.blobs.folder, "access a stored file", error) from error
+
+    def has(self, record: FileRecord) -> bool:
+        """Whether this node has a file's content, as a blob or as the text of a result."""
+        store = self.node.replica.store
+        return self.blobs.has(record.digest) or log_from_result(store, record) is not None
 
     async def scan(self) -> dict[bytes, BlobInfo]:
         """Return all stored blobs, and correct the running total of their sizes."""

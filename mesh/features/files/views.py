@@ -57,7 +57,7 @@ def file_view(context: Context, record: FileRecord) -> FileView:
         "pinned": record.is_pinned,
         "expires_at": None if expires is None or record.is_deleted else iso(expires),
         "copies": sorted(map(views.author_name, holders(node, record))) if live else [],
-        "local": live and FileStorage.of(node).blobs.has(record.digest),
+        "local": live and FileStorage.of(node).has(record),
         "by": views.author_name(record.author),
         "at": iso(record.created_ms),
     }

@@ -17,9 +17,11 @@ from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import Replicator
 from mesh.features.files.storage import FileStorage
 from mesh.node import file_jobs
+from mesh.node.file_subjects import content_of, file_subject
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.transfer.messages import CHUNK_BYTES
 from mesh.transfer.packs import FEATURE_PACKS
+from mesh.worknode.text import id_bytes
 from tests.mesh.features.files.helpers import advance, attach, blob, read
 from tests.mesh.features.files.test_replication import replicating
 from tests.mesh.features.members import mesh_of
@@ -125,17 +127,24 @@ async def test_a_log_waits_for_others_only_so_long(tmp_path, monkeypatch, cause)
         assert len(await logs_on(ben, tasks)) == 1
 
 
-async def test_patches_are_confirmed_together_and_other_files_at_once(tmp_path, monkeypatch):
+@pytest.mark.parametrize("cause", ["age", "no more work"])
+async def test_patches_are_copied_together_and_other_files_at_once(tmp_path, monkeypatch, cause):
     monkeypatch.setattr(replication, "GATHER_S", 3600)
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
         replicator, task = replicator_of(ben), await anna.new("task")
+        await anna.do("claim", node=task)
         for number, role in enumerate(["patch", "patch", "check", "file"]):
             await attach(anna, task, b"%d" % number, role=role)
             await mesh.agree(anna, ben)
             await copy(replicator)
         assert [file["local"] for file in await logs_on(ben, [task])] == [True, False, False, True]
-        before, replicator._gather_until_s = await entries(ben), 0
+        if cause == "age":
+            replicator._gather_until_s -= 3600
+        else:
+            await anna.do("done", node=task)
+            await mesh.agree(anna, ben)
+        before = await entries(ben)
         await copy(replicator)
         assert await entries(ben) == before + 1
         assert all(len(file["copies"]) == 2 for file in await logs_on(ben, [task]))
@@ -292,3 +301,30 @@ async def test_a_patch_shares_the_entry_of_its_delivery_and_none_can_follow(tmp_
         await anna.do("file_upload", session="job", **upload(b"+harmless"))
         await mesh.agree(anna, ben)
         assert (await ben.do("diff", node=task))["patch"] == "+real"
+
+
+async def test_a_log_that_repeats_the_result_is_not_stored_again(tmp_path, monkeypatch):
+    text = "".join(f"línea {number}\n" for number in range(4_000))
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        task, replicator = await anna.new("task"), replicator_of(ben)
+        await anna.do("claim", node=task)
+        write_log(anna, task, text)
+        document = (await anna.do("done", node=task, result=text))["result"]["document"]
+        await publish(mesh, ben)
+        counts = count_calls(monkeypatch)
+        for _ in range(2):
+            await copy(replicator)
+        (file,) = await logs_on(ben, [task])
+        assert (len(file["copies"]), file["local"], counts["transfers"]) == (2, True, 0)
+        assert not blob(ben, file).exists()
+        assert await read(ben, file) == text.encode()
+        blob(ben, file).unlink()
+        subject = file_subject(id_bytes(file["id"]))
+        assert content_of(ben.node.home.path, ben.node.replica, subject) == text.encode()
+
+        await ben.do("update", node=document, set=[["body", "edited"]])
+        replicator._sweep_due_s = 0
+        await copy(replicator)
+        assert blob(ben, file).read_text() == text
+        assert len((await logs_on(ben, [task]))[0]["copies"]) == 2
