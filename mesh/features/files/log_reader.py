@@ -17,12 +17,20 @@ import trio
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import frozen
-from mesh.core.errors import NotFound, Unavailable, Unknown
+from mesh.core.errors import NotFound, Precondition, Unavailable, Unknown
 from mesh.core.inputs import ReadRemote
 from mesh.features.files.fetch import ensure_local
+from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage
 from mesh.features.files.transcript import Entry, entries_of, text_of
-from mesh.node.file_subjects import LogState, log_state_subject, log_subject, parse_log_state
+from mesh.node.file_subjects import (
+    LogState,
+    file_subject,
+    log_state_subject,
+    log_subject,
+    parse_log_state,
+)
+from mesh.node.node import Node
 from mesh.operations.args import LogsArgs, TaskLogArgs
 from mesh.operations.context import Context
 from mesh.storage import attempt_logs
@@ -30,6 +38,7 @@ from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.files import FileRecord, logs_of
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
+from mesh.worknode.result_logs import log_from_result
 from mesh.worknode.text import id_text
 
 #: Output in one response.
@@ -182,11 +191,12 @@ async def _open(
 ) -> LogSource | None:
     node = context.node
     path = attempt_logs.log_path(node.home.path, id_text(task), attempt)
-    if author == node.node_key and path.exists() and not (record and record.is_deleted):
-        return LogSource.of_file(path, is_over=not attempt_logs.is_being_written(path))
+    if author == node.node_key and path.exists():
+        original = LogSource.of_file(path, is_over=not attempt_logs.is_being_written(path))
+        if record is None or _is_current(node, record, original.size):
+            return original
     if record is not None:
-        await ensure_local(context, record)
-        return LogSource.of_file(FileStorage.of(node).blobs.path(record.digest), is_over=True)
+        return await _open_attached(context, record, attempt)
     if author == node.node_key:
         return None
     read = partial(_read_remote, context, (author, attempt))
@@ -196,6 +206,33 @@ async def _open(
     return LogSource(
         size, state is LogState.FINISHED, partial(read, log_subject(task, author, attempt))
     )
+
+
+def _is_current(node: Node, record: FileRecord, size: int) -> bool:
+    """Whether a log's original of *size* bytes is neither cut off, deleted nor expired."""
+    if size > record.size:
+        return not record.is_deleted
+    return size == record.size and is_live(node, record)
+
+
+async def _open_attached(context: Context, record: FileRecord, attempt: int) -> LogSource:
+    node = context.node
+    if is_live(node, record) and (text := log_from_result(node.replica.store, record)):
+        return LogSource(record.size, is_over=True, read=partial(_read_bytes, text))
+    try:
+        await ensure_local(context, record)
+    except Precondition:
+        # There is no room for a copy.
+        holders = record.holders & (node.hellos().keys() - {node.node_key})
+        if not holders:
+            raise
+        read = partial(_read_remote, context, (min(holders), attempt), file_subject(record.id))
+        return LogSource(record.size, is_over=True, read=read)
+    return LogSource.of_file(FileStorage.of(node).blobs.path(record.digest), is_over=True)
+
+
+async def _read_bytes(data: bytes, offset: int, length: int) -> bytes:
+    return data[offset : offset + length]
 
 
 async def _read_remote(

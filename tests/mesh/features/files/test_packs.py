@@ -317,6 +317,7 @@ async def test_a_log_that_repeats_the_result_is_not_stored_again(tmp_path, monke
             await copy(replicator)
         (file,) = await logs_on(ben, [task])
         assert (len(file["copies"]), file["local"], counts["transfers"]) == (2, True, 0)
+        assert (await ben.do("task_log", node=task, after=0))["text"] == text
         assert not blob(ben, file).exists()
         assert await read(ben, file) == text.encode()
         blob(ben, file).unlink()
@@ -328,3 +329,19 @@ async def test_a_log_that_repeats_the_result_is_not_stored_again(tmp_path, monke
         await copy(replicator)
         assert blob(ben, file).read_text() == text
         assert len((await logs_on(ben, [task]))[0]["copies"]) == 2
+
+
+@pytest.mark.parametrize("fault", ["original is cut off", "reader has no room"])
+async def test_a_log_is_read_from_another_member(tmp_path, fault):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        (task,) = await run_tasks(anna, 1)
+        await publish(mesh, ben)
+        if fault == "reader has no room":
+            reader, FileStorage.of(ben.node).quota = ben, lambda: 1
+        else:
+            await copy(replicator_of(ben))
+            await mesh.agree(anna, ben)
+            reader = anna
+            log_path(anna.node.home.path, task, 1).write_text(task[:3])
+        assert (await reader.do("task_log", node=task))["text"] == task
