@@ -186,8 +186,9 @@ def _restore_origins(store: Store, rows: Any) -> None:
     ]
     store.origins.restore(pages)
     store.tree.restore(chain.from_iterable(page.families() for page in pages))
-    # A snapshot from a peer could contain a cycle of parents.
-    above = {parent: store.parent(parent) for page in pages for parent in page.parents}
+    # A snapshot from a peer could contain a cycle of parents, each of which is a grandparent too.
+    grandparents = {store.parent(parent) for page in pages for parent in page.parents}
+    above = {node: store.parent(node) for node in grandparents if node is not None}
     MovableTree[WorknodeId]().births(
         (node, parent) for node, parent in above.items() if parent is not None
     )
