@@ -80,6 +80,8 @@ class _PendingCopy:
     #: The node that attached it, if it may wait for a pack.
     author: NodeKey | None
     retry_s: float = RETRY_S
+    #: The nodes that have its content, so that its record is not read while they are offline.
+    sources: frozenset[NodeKey] = frozenset()
 
 
 @define(eq=False)
@@ -161,6 +163,7 @@ class Replicator:
         self._orphaned_s.pop(digest, None)
         is_stored, is_kept = blobs.has(digest), is_sweep and digest in self._kept
         if not is_live(node, record):
+            self._pending.pop(record.id, None)
             if (record.author, record.role) == (node.node_key, ROLE_LOG) and may_discard(node):
                 _remove_original(node.home.path, record)
             if not is_kept and (is_stored or blobs.partial_size(digest)):
@@ -209,14 +212,23 @@ class Replicator:
 
     def _schedule_copy(self, record: FileRecord, *, is_stored: bool) -> None:
         delay_s = self._delay_s(record)
-        if delay_s is None or not self._may_confirm(record):
+        is_here = delay_s is not None and self.storage.has(record)
+        sources = frozenset({self.node.node_key}) if is_here else record.holders
+        if delay_s is None or self._are_absent(sources) or not self._may_confirm(record):
             self._pending.pop(record.id, None)
             return
         due_s = trio.current_time() + (0 if is_stored else delay_s)
         new = _PendingCopy(due_s, record.author if record.role in INTERNAL_ROLES else None)
         pending = self._pending.setdefault(record.id, new)
-        pending.due_s = min(pending.due_s, due_s)
+        pending.due_s, pending.sources = min(pending.due_s, due_s), sources
         self._has_work.set()
+
+    def _are_absent(self, holders: frozenset[NodeKey]) -> bool:
+        """Whether all *holders* have long been offline. The return of one starts a sweep."""
+        return all(
+            key != self.node.node_key and not self._counts(key) and is_permanent(self.node, key)
+            for key in holders
+        ) and holders.isdisjoint(self._online())
 
     def _delay_s(self, record: FileRecord) -> float | None:
         """Return how long to wait before copying a file, or None if it has enough copies."""
@@ -269,8 +281,12 @@ class Replicator:
 
     async def copy_due(self) -> None:
         """Fetch and confirm the files whose turn has come."""
-        now_s, online = trio.current_time(), self._online()
-        due = {key: pending for key, pending in self._pending.items() if pending.due_s <= now_s}
+        now_s, online = trio.current_time(), {self.node.node_key, *self._online()}
+        due = {
+            key: pending
+            for key, pending in self._pending.items()
+            if pending.due_s <= now_s and not pending.sources.isdisjoint(online)
+        }
         if now_s < self._gather_until_s and len(due) < ENTRY_FILES_MAX:
             authors = {pending.author for pending in due.values() if pending.author}
             working = {author for author in authors if self.node.tasks.claimed([author])}

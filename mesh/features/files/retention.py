@@ -83,10 +83,13 @@ def is_live(node: Node, record: FileRecord) -> bool:
     """Whether an attached file is neither deleted nor expired, so its content must be kept."""
     if record.is_deleted:
         return False
-    if record.created_ms + 1000 * KEEP_S_MIN > node.now().wall_ms:
+    now_ms = node.now().wall_ms
+    # The period starts no earlier than the file, so most files need no look at their task's state.
+    age_s = (now_ms - record.created_ms) / 1000
+    if age_s < KEEP_S_MIN or age_s < keep_s(node, record.owner):
         return True
     expires = expires_ms(node, record)
-    return expires is None or expires > node.now().wall_ms
+    return expires is None or expires > now_ms
 
 
 def may_discard(node: Node) -> bool:

@@ -11,7 +11,7 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.features.files.helpers import advance, attach, blob, read, wait_for_copies
 from tests.mesh.features.files.test_housekeeping import sweeper
 from tests.mesh.features.files.test_replication import replicating
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import mesh_of, until
 
 pytestmark = pytest.mark.integration
 
@@ -75,3 +75,25 @@ async def test_sweeps_get_rarer_as_the_items_grow(tmp_path, monkeypatch):
         replicator, began_s = Replicator(node, FileStorage.of(node)), trio.current_time()
         await replicator.review()
         assert replicator._sweep_due_s - began_s >= 5 * replication.SWEEP_S
+
+
+async def test_a_file_whose_holders_are_offline_is_not_read_again_and_again(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        file, away = await attach(ben, "/", b"data"), ben.node.node_key
+        await mesh.agree(anna, ben)
+        replicator, looked_at = Replicator(anna.node, FileStorage.of(anna.node)), []
+        with monkeypatch.context() as patch:
+            patch.setattr(Replicator, "_online", lambda _: set())
+            patch.setattr(Replicator, "_still_needed", lambda _, item: looked_at.append(item))
+            await replicator.review()
+            (pending,) = replicator._pending.values()
+            pending.due_s = 0
+            await replicator.copy_due()
+            assert looked_at == []
+            patch.setattr(Replicator, "_is_reliable", lambda _, key: key != away)
+            await replicator.review()
+            assert not replicator._pending
+        await until(lambda: away in replicator._online())
+        await replicator.review()
+        assert list(replicator._pending) == [id_bytes(file["id"])]
