@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from mesh.core.errors import MeshError, Unavailable, Unknown
-from mesh.operations.version import VERSION
+from mesh.operations.version import CONFINE, VERSION
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -236,7 +236,7 @@ def _call_jsonl(
             document: dict[str, Any] = json.loads(line)
             if "told" not in document:
                 # After some errors the node hangs up, which may not be visible yet.
-                is_reusable = "error" not in document
+                is_reusable = "error" not in document and request["op"] != CONFINE
                 return document
             if on_item is not None:
                 on_item(document["told"])
