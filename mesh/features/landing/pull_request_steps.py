@@ -11,6 +11,7 @@ from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, Append, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.pull_requests import (
     IssueLink,
     PullRequestRecord,
@@ -43,7 +44,8 @@ from mesh.operations.args import (
     PullRequestTasksArgs,
 )
 from mesh.operations.context import Context
-from mesh.operations.timeslice import TimeSlices
+from mesh.operations.timeslice import READ_BATCH, TimeSlices
+from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION, RESULT
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
@@ -89,15 +91,22 @@ class PullRequestBrief(TypedDict):
     issue: IssueLink | None
 
 
+def _is_on_forge(replica: Replica, task: WorknodeId) -> bool:
+    return bool(record_of(replica, task) or issue_of(replica, task))
+
+
 async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]:
-    """Cost: O(open tasks)."""
-    replica, slices = context.node.replica, TimeSlices(context.node)
+    slices, linked_tasks = TimeSlices(context.node), MarkedTasks.of(context.node, _is_on_forge)
+    while not linked_tasks.refresh(READ_BATCH):
+        await slices.next()
+        await context.node.settled()
+    replica = context.node.replica
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     named = dict.fromkeys(t for name in args["named"] for t in by_prefix(replica.store, name)[:2])
     found = []
-    for task in filter(context.can_see, dict.fromkeys([*named, *context.node.tasks.open()])):
+    for task in filter(context.can_see, dict.fromkeys([*named, *linked_tasks.open()])):
         await slices.next()
-        if task in named or record_of(replica, task) or issue_of(replica, task):
+        if task in named or _is_on_forge(replica, task):
             target, path = target_of(replica, task), lineage(replica.store, task)
             linked = text_in(read_fields(replica, task).register(NS_PLAIN, REPOSITORY))
             is_archived = replica.store.root not in path

@@ -13,6 +13,7 @@ from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
+from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.records import commit_in, target_of
 from mesh.features.tasks.eligibility import REPAIR, REPOSITORY
 from mesh.operations.args import LandingTargetRecordArgs
@@ -44,11 +45,15 @@ _WAITING: Final = (
 
 
 def is_repair(replica: Replica, task_id: WorknodeId, branch: str) -> bool:
-    return read_fields(replica, task_id).register(NS_PLAIN, REPAIRS) == branch
+    return _repaired_branch(replica, task_id) == branch
+
+
+def _repaired_branch(replica: Replica, task_id: WorknodeId) -> object:
+    return read_fields(replica, task_id).register(NS_PLAIN, REPAIRS)
 
 
 def _open_repairs(context: Context, repository: str, branch: str) -> list[WorknodeId]:
-    """Return the repair tasks that are neither completed nor cancelled. Cost: O(open tasks)."""
+    """Return the repair tasks that are neither completed nor cancelled."""
     replica = context.node.replica
 
     def belongs(task: WorknodeId) -> bool:
@@ -56,8 +61,8 @@ def _open_repairs(context: Context, repository: str, branch: str) -> list[Workno
         links = (read_fields(replica, item).register(NS_PLAIN, REPOSITORY) for item in path)
         return repository in (found := set(filter(None, links))) or not found
 
-    marked = (task for task in context.node.tasks.open() if is_repair(replica, task, branch))
-    return list(filter(belongs, marked))
+    marked = MarkedTasks.of(context.node, _repaired_branch).open()
+    return [task for task in marked if is_repair(replica, task, branch) and belongs(task)]
 
 
 def repair_of(context: Context, repository: str, branch: str) -> WorknodeId | None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from mesh.core.errors import Conflict
@@ -14,6 +16,7 @@ from tests.mesh.features.reporting.deliveries import (
     delivered,
     merge_of,
 )
+from tests.work import counted
 
 pytestmark = pytest.mark.integration
 TREE = "c" * 40
@@ -78,3 +81,16 @@ async def test_a_writer_keeps_its_duty_until_it_is_gone_or_outranked(anna, monke
     assert await asks("first", take_over=True)
     monkeypatch.setattr(forge_writer, "EXPIRE_MS", 0)
     assert await asks("second")
+
+
+async def test_a_poll_does_not_read_the_tasks_without_a_pull_request(anna):
+    task, calls = await proposed(anna), []
+    for _ in range(2):
+        await anna.do("batch", plan=json.dumps([{"title": "other"}] * 100))
+        await anna.do("pull_request_tasks", repository=REPOSITORY)
+        with counted() as work:
+            assert [
+                found["id"] for found in await anna.do("pull_request_tasks", repository=REPOSITORY)
+            ] == [task]
+        calls.append(work.calls)
+    assert calls[1] < calls[0] + 100
