@@ -202,17 +202,18 @@ def _accepted(
     """
     Validate a worker's task filter with the node before any work starts, and return it.
 
-    Keys that an older node rejects are cleared. If *needs_git*, a node that rejects `repository`
-    raises Precondition instead.
+    Keys that an older node rejects are cleared. If *needs_git*, such a node raises Precondition
+    instead.
     """
     try:
-        connection.call("backlog", task_filter)
+        # A node that does not know `repairs` cannot say where a worktree starts either.
+        connection.call("backlog", {"repairs": False, **task_filter} if needs_git else task_filter)
     except MeshError as error:
         if error.code == UsageError.code and task_filter.get("runs_agent"):
             return _accepted(connection, {**task_filter, "runs_agent": None}, needs_git=needs_git)
-        if error.code != UsageError.code or not task_filter.get("repository"):
+        if error.code != UsageError.code or not (needs_git or task_filter.get("repository")):
             raise explain_stale_link(error) from None
-        task_filter = {**task_filter, "repository": None}
+        task_filter = {**task_filter, "repository": None, "repairs": None, "stack": None}
         connection.call("backlog", task_filter)
         if needs_git:
             raise Precondition(

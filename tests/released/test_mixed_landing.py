@@ -1,9 +1,14 @@
 """Workers and landers of 0.2.0 and of this version share one backlog and one target."""
 
+import sys
+
 import pytest
 
+from mesh.core.errors import Precondition
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge, mixed_mesh
+from tests.released.release import LATEST, ReleasedMachine
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 APPEND = (
@@ -47,3 +52,42 @@ def test_each_version_lands_the_others_deliveries(tmp_path):
         assert sh(origin, "git show main:shared").split() == ["start", "second", "first"]
         shown = [new.run("show", task).stdout for task in tasks.values()]
         assert "checked" in shown[0] and "no receipt" in shown[1]
+
+
+def test_a_released_node_reads_tasks_that_share_their_entries(tmp_path):
+    origin = make_origin(tmp_path)
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    script = "touch $MESH_TASK_TITLE; echo made; echo $MESH_TASK_TITLE"
+    with mixed_mesh(tmp_path) as (new, old):
+        first = new.ok("create", "plain")["id"]
+        second = new.ok("create", "dependant", "--after", first)["id"]
+        assert new.run("work", "--until-empty", "--", "echo", "fine").returncode == 0
+        landed = [new.ok("create", title)["id"] for title in ("one", "two")]
+        words = ("work", "--until-empty", "--land", "main", "--check", "echo checked")
+        done = new.run(*words, "--", "sh", "-c", script, cwd=clone(origin, "clone"), **variables)
+        assert done.returncode == 0, done
+        converge(new, old)
+        assert [old.ok("show", task)["result"]["text"] for task in (first, second)] == ["fine"] * 2
+        for task in landed:
+            shown = old.ok("show", task)
+            assert shown["stage"] == "done" and shown["fields"]["branch"].startswith("mesh/")
+            assert old.ok("diff", task)["check"]["output"] == "checked\n"
+
+
+def test_a_current_worker_on_a_released_node_runs_commands_but_no_worktrees(tmp_path):
+    cancel = f"{sys.executable} -m cli cancel $MESH_TASK_ID"
+    script = f'test "$MESH_TASK_TITLE" = kept || {{ {cancel}; exec sleep 600; }}'
+    old = ReleasedMachine(tmp_path / "old", LATEST)
+    try:
+        old.ok("init", "--name", "acme")
+        old.ok("up", *LOOPBACK_ONLY)
+        tasks = [old.ok("create", title)["id"] for title in ("cancelled", "kept")]
+        current, folder = Machine(old.home), clone(make_origin(tmp_path), "clone")
+        words = ("work", "--until-empty", "--worktree", "--", "true")
+        refused = current.run(*words, cwd=folder, **ENVIRONMENT)
+        assert refused.returncode == Precondition.exit_code and "mesh down" in refused.stderr
+        done = current.run("work", "--until-empty", "--", "sh", "-c", script)
+        assert done.returncode == 0, done
+        assert [old.ok("show", task)["stage"] for task in tasks] == ["cancelled", "done"]
+    finally:
+        old.end()

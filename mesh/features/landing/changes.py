@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, NotRequired, TypedDict
+from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -68,7 +68,7 @@ class StartingPoint(TypedDict):
 
     Attributes:
         branch: The branch that the task named before.
-        recorded_branch: The one that it names now: by default its own. Older nodes record none.
+        recorded_branch: The one that it names now: by default its own.
         change: The latest commit of an earlier attempt.
         former_bases: The deliveries that any attempt was stacked on, and the task's own if it
             landed and was reopened.
@@ -77,7 +77,7 @@ class StartingPoint(TypedDict):
     """
 
     branch: str | None
-    recorded_branch: NotRequired[str]
+    recorded_branch: str
     change: Change | None
     prerequisites: list[Prerequisite]
     former_bases: list[str]

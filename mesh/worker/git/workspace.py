@@ -107,7 +107,7 @@ class GitWorkspace:
             change = self._change(start)
             if start.earlier is not None:
                 unresolved = sorted({*unresolved, *conflicts.marked_in(change)})
-            if branch.name != starting_point.get("recorded_branch"):
+            if branch.name != starting_point["recorded_branch"]:
                 client.call("update", {"node": task["id"], "set": [["branch", branch.name]]})
             # An earlier attempt may have moved a submodule to a commit that is not available.
             moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
