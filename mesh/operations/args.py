@@ -640,6 +640,7 @@ class LandingReceiptArgs(TypedDict):
     found: bool
     flaky: bool
     check_files: tuple[str, ...]
+    upload: tuple[tuple[str, Any], ...]
 
 
 class LandingRejectArgs(TypedDict):

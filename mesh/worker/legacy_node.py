@@ -1,7 +1,7 @@
 """
-Substitutes for the `worker_*` operations on a node that has not been restarted since an upgrade.
+Substitutes for the `worker_*` operations on a node of 0.1.0 that is still up after an upgrade.
 
-They poll with the operations of version 0.1.0, so `mesh work` keeps working in the meantime.
+They poll with its operations, so `mesh work` keeps working in the meantime.
 """
 
 from __future__ import annotations

@@ -119,7 +119,7 @@ class OutcomeSender:
         arguments = {
             "node": self.assignment.task["id"],
             "attempt": self.assignment.attempt,
-            "calls": list(map(self._as_sent, (*self.report.records, final))),
+            "calls": [list(self._as_sent(call)) for call in (*self.report.records, final)],
             **wanted,
         }
         try:

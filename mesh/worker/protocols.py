@@ -73,6 +73,11 @@ class Call:
     arguments: Mapping[str, Any]
 
 
+def as_pairs(arguments: Mapping[str, Any]) -> list[list[Any]]:
+    """Return one operation's *arguments* in the form in which another operation takes them."""
+    return [[name, value] for name, value in arguments.items()]
+
+
 @frozen
 class Report:
     """

@@ -31,7 +31,7 @@ from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.git.landing_job import LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
-from mesh.worker.protocols import Assignment, Fault, Outcome, Report
+from mesh.worker.protocols import Assignment, Fault, Outcome, Report, as_pairs
 
 if TYPE_CHECKING:
     from mesh.features.tasks.worker_queue import WorkerClaim
@@ -213,17 +213,20 @@ class Worker:
                 self._closing.wait(_IDLE_S)
 
     def _is_stopping(self) -> bool:
-        return self._closing.is_set() or self.connection.stopping.is_set()
+        """Whether no task may be started, even if the main thread has yet to notice."""
+        connection = self.connection
+        if self._closing.is_set() or connection.stopping.is_set():
+            return True
+        return Registration(connection.home.path, connection.process).is_draining()
 
     def _wanted_next(self) -> Mapping[str, Any]:
         """Return the arguments with which a job claims a task as it finishes one, if it may."""
-        registration = Registration(self.connection.home.path, self.connection.process)
         with self._lock:
-            if self._is_stopping() or self.breaker.cause is not None or registration.is_draining():
+            if self._is_stopping() or self.breaker.cause is not None:
                 return {}
             wanted = {**self.task_filter, "skip": self._passed_over(time.monotonic())}
         begin = self.toolkit.workspace.begin_arguments
-        return {"next": list(wanted.items()), "begin": list(begin.items())}
+        return {"next": as_pairs(wanted), "begin": as_pairs(begin)}
 
     def _passed_over(self, now_s: float) -> list[str]:
         self._skipped = {task: end_s for task, end_s in self._skipped.items() if end_s > now_s}

@@ -7,7 +7,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.errors import Conflict
+from mesh.core.errors import Conflict, MeshError
 from mesh.core.writes import AddToSet, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import (
     Caller,
@@ -34,6 +34,7 @@ from mesh.features.landing.records import (
 )
 from mesh.features.landing.repair import is_repair
 from mesh.features.landing.waits import Wait, lander_claim, wait_of
+from mesh.features.tasks.attempt_end import perform_all
 from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (
@@ -91,6 +92,8 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
     queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
     is_stopped = args["stopped"]
     tasks = await stops.with_receipts(context) if is_stopped else backlog.parked(Stage.LANDING)
+    if args["claimed"]:
+        tasks = [task_id for task_id in tasks if lander_claim(context, task_id)]
     for task_id in filter(context.can_see, tasks):
         target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
         if target is None or delivery is None or under not in lineage(replica.store, task_id):
@@ -105,8 +108,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             # In the order of their claims, a later urgent task spoils no prediction.
             claim = lander_claim(context, task_id)
             rank = (0, claim.hlc) if claim else (1, backlog.priority(task_id), delivery.hlc)
-            if claim is not None or not args["claimed"]:
-                queued.append((rank, task_id, target, delivery))
+            queued.append((rank, task_id, target, delivery))
     queued.sort(key=lambda entry: entry[:2])
     return [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
 
@@ -169,12 +171,19 @@ async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
     """Check as `claim` does that the delivery may still land, and record the receipt."""
     task_id = resolve(context.node.replica, args["node"])
     require_commit(args["commit"])
-    _require_landing(context, task_id, args["delivered"])
-    await stops.require_not_stopped(context, task_id)
-    await claim_delivery(context, task_id)
-    require_claim_not_lost(context, task_id)
-    await context.submit([receipt_write(context, task_id, args)])
-    return work_view(context, task_id)
+    async with context.node.one_entry():
+        if args["upload"]:
+            try:
+                await perform_all(context, [("file_upload", dict(args["upload"]))])
+            except MeshError as error:
+                context.warn(f"the check's output could not be attached: {error.message}")
+            await context.node.settled()
+        _require_landing(context, task_id, args["delivered"])
+        await stops.require_not_stopped(context, task_id)
+        await claim_delivery(context, task_id)
+        require_claim_not_lost(context, task_id)
+        await context.submit([receipt_write(context, task_id, args)])
+        return work_view(context, task_id)
 
 
 async def release(context: Context, args: LandingReleaseArgs) -> WorkView:

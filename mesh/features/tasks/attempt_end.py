@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, TypedDict
 
@@ -43,7 +43,7 @@ class Finished(TypedDict):
 
 async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
     """Perform an attempt's last calls and claim the next task. The first refusal is raised."""
-    require_among(_ENDING, args["calls"])
+    _require_ending(args["calls"])
     wanted = _claim_arguments(context, args["next"]) if args["next"] else None
     await refresh_backlog(context.node, TimeSlices(context.node))
     async with context.node.one_entry():
@@ -58,6 +58,8 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
             # The result stands in any case, and the worker's own call will meet the error again.
             with suppress(MeshError):
                 claim = await worker_queue.claim_at_once(context, wanted)
+                # With peers this is a second entry, after their confirmation: a claim that loses
+                # must not set the target of the winner's task.
                 if claim is not None and args["begin"]:
                     await _begin(context, claim, args["begin"])
     return {"is_performed": is_held, "state": state, "next": claim}
@@ -71,13 +73,12 @@ async def _begin(context: Context, claim: WorkerClaim, pairs: Sequence[tuple[str
         claim["start"] = await perform(context, OPERATIONS["change_begin"], arguments)
 
 
-def require_among(names: Collection[str], calls: Sequence[tuple[str, Any]]) -> None:
-    """Raise UsageError unless each of *calls* is one of the operations *names*, with arguments."""
+def _require_ending(calls: Sequence[tuple[str, Any]]) -> None:
     for name, arguments in calls:
-        if name not in names or not isinstance(arguments, dict):
+        if name not in _ENDING or not isinstance(arguments, dict):
             raise UsageError(
                 f"{name!r:.60} cannot be performed in this call, or has no object of arguments",
-                hint=f"use one of {', '.join(sorted(names))}, or call it by itself",
+                hint=f"use one of {', '.join(sorted(_ENDING))}, or call it by itself",
             )
 
 

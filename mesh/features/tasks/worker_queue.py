@@ -128,13 +128,13 @@ class _Waiter:
         key = repr([value for name, value in self.args.items() if name != "seconds"])
         line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         with self._turn:
-            while (task := await self.claim(task_filter)) is None:
+            while (claimed := await self.claim(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
                     return {"task": None, "empty": True}
                 await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
                     return {"task": None, "empty": False}
-        return _claimed(self.context, task)
+        return claimed
 
     def recall(self) -> None:
         """
@@ -145,7 +145,7 @@ class _Waiter:
         self.deadline_s = trio.current_time()
         self._sleep.cancel()
 
-    async def claim(self, task_filter: TaskFilter) -> WorknodeId | None:
+    async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
         """Search once, and claim the best task that can be claimed."""
         node = self.context.node
         await refresh_backlog(node, TimeSlices(node))
@@ -170,7 +170,7 @@ class _Waiter:
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
             else:
-                return None if view is None else id_bytes(view["id"])
+                return None if view is None else _claimed(self.context, view)
 
     def _accept(self) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
@@ -220,11 +220,13 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     return not (counts["ready"] or counts["claimed"] or counts["later"])
 
 
-def _claimed(context: Context, task: WorknodeId) -> WorkerClaim:
+def _claimed(context: Context, view: WorkView) -> WorkerClaim:
+    task = id_bytes(view["id"])
+    assert task is not None
     context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
     replica = context.node.replica
     return {
-        "task": work_view(context, task),
+        "task": view,
         "empty": False,
         "releases": release_count(replica, task),
         "exclusive": replica.store.worknodes[task].is_exclusive,
@@ -243,7 +245,7 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
         return None
     for task, claim in node.tasks.claims_of(caller.author).items():
         if claim.session == caller.session and task != besides:
-            return _claimed(context, task)
+            return _claimed(context, work_view(context, task))
     return None
 
 
@@ -274,10 +276,9 @@ async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim 
     queue = context.services.get(WorkerQueue)
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
     try:
-        task = await waiter.claim(TaskFilter.of(args))
+        return await waiter.claim(TaskFilter.of(args))
     except _NeedsVoters:
         return None
-    return None if task is None else _claimed(context, task)
 
 
 async def recall(context: Context, _: WorkerRecallArgs) -> Recalled:

@@ -233,6 +233,12 @@ _STEPS: Final = (
         _flag("found", "The commit is on the target already."),
         _flag("flaky", "The check failed once before it passed."),
         Argument("check_files", "texts", default=(), help="Changed files that define the check."),
+        Argument(
+            "upload",
+            "pairs",
+            default=(),
+            help="The arguments of `file_upload`, to attach the check's output in the same entry.",
+        ),
         _PROCESS,
     ),
     _write(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -56,13 +56,6 @@ def check_uploads(
     return _uploads(repository, client, task, "check.log", check.output, meta=meta)
 
 
-def attach_check(
-    repository: Repository, client: Client, task: str, commit: str, check: ShellResult
-) -> None:
-    for call in check_uploads(repository, client, task, commit, check):
-        _send(client, call)
-
-
 def _uploads(
     repository: Repository,
     client: Client,
@@ -81,13 +74,15 @@ def _uploads(
     with tempfile.TemporaryDirectory(dir=repository.state) as folder:
         path = Path(folder) / name
         path.write_bytes(content)
-        _send(client, Call("attach", {**file, "files": [str(path)]}))
+        send(client, [Call("attach", {**file, "files": [str(path)]})])
     return ()
 
 
-def _send(client: Client, call: Call) -> None:
-    try:
-        client.call_once(call.operation, call.arguments)
-    except MeshError as error:
-        name, task = call.arguments["name"], call.arguments["node"]
-        client.echo(f"could not attach {name} to {task[:8]}: {error.message}")
+def send(client: Client, calls: Iterable[Call]) -> None:
+    """Attach files now. A failure is only reported."""
+    for call in calls:
+        try:
+            client.call_once(call.operation, call.arguments)
+        except MeshError as error:
+            name, task = call.arguments["name"], call.arguments["node"]
+            client.echo(f"could not attach {name} to {task[:8]}: {error.message}")

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, field
@@ -18,7 +19,7 @@ from mesh.worker.git.target import TargetJudge, command_of, quoted
 from mesh.worker.git.task_branch import name_files
 from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.git.worktree import Worktree
-from mesh.worker.protocols import Client
+from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, mask
 
@@ -228,9 +229,23 @@ class TurnRunner:
             self._attach(run)
         return run
 
+    @contextmanager
+    def _run_upload(self) -> Iterator[Mapping[str, Any] | None]:
+        """Yield the latest run on the merge, for the receipt. Attach it alone if that fails."""
+        run = self._runs.pop(self.judge.merger.tree_of(self._merge), None)
+        calls = () if run is None else self._uploads(run)
+        try:
+            yield calls[0].arguments if calls else None
+        except (MeshError, OSError):
+            evidence.send(self._client, calls)
+            raise
+
     def _attach(self, run: ShellResult) -> None:
+        evidence.send(self._client, self._uploads(run))
+
+    def _uploads(self, run: ShellResult) -> tuple[Call, ...]:
         task, commit = self.delivery["id"], self.delivery["commit"] or ""
-        evidence.attach_check(self._remote.repository, self._client, task, commit, run)
+        return evidence.check_uploads(self._remote.repository, self._client, task, commit, run)
 
     def _target_error(self, *, is_fresh: bool) -> MeshError:
         run = self._target_run
@@ -253,13 +268,19 @@ class TurnRunner:
         flagged = check_files(remote.repository, self._tip, self._vetted.files, commands)
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
-        self._attach_run()
-        require_unprotected(self._client, delivery, self._vetted.files, self.judge.target.protect)
-        worktree = self._open_for_push()
         outcome = "passed" if merger.check else "unchecked"
         names = [valid_unicode(name) for name in flagged[:_FILES_MAX]] if merger.check else []
-        self._client.call("landing_sync", {})
-        self._write_receipt(self._merge, outcome=outcome, flaky=is_flaky, check_files=names)
+        protected = self.judge.target.protect
+        with self._run_upload() as upload:
+            require_unprotected(self._client, delivery, self._vetted.files, protected)
+            worktree = self._open_for_push()
+            self._client.call("landing_sync", {})
+            details = {
+                "flaky": is_flaky,
+                "check_files": names,
+                "upload": upload and as_pairs(upload),
+            }
+            self._write_receipt(self._merge, outcome=outcome, **details)
         return self._send(worktree, is_flaky=is_flaky, check_files=names)
 
     def _open_for_push(self) -> Worktree | None:

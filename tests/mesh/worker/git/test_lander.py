@@ -250,3 +250,16 @@ def test_a_shallow_clone_can_work_but_not_land(worker: Workers, origin: Path) ->
         worker(branch="main")
     member = worker()
     assert member.do(member.client.new("Task"), "touch made").outcome is Outcome.DONE
+
+
+def test_a_landing_takes_three_entries(worker: Workers, nodes: Nodes) -> None:
+    """The claim precedes the check, the receipt and its output the push, and the result ends it."""
+    one = worker(branch="main", check="echo checked")
+    table = nodes.by_name["anna"].node.replica.table
+    for title in ("registers the lander", "counted"):
+        task = one.client.new(title)
+        one.do(task, f"echo 1 > '{title}'")
+        before = len(table.hlcs)
+        one.land()
+    assert len(table.hlcs) == before + 3
+    assert one.client.call("diff", {"node": task})["check"]["output"] == "checked\n"
