@@ -373,11 +373,7 @@ def setting_of(name: str) -> Setting:
 
 
 def parse(name: str, texts: Sequence[str]) -> Any:
-    """
-    Parse a value of the setting *name* from the command line or the environment.
-
-    Raises UsageError if it is invalid.
-    """
+    """Parse the setting *name* from the command line or the environment, or raise UsageError."""
     setting = setting_of(name)
     if not setting.is_list and len(texts) != 1:
         raise UsageError(

@@ -120,11 +120,7 @@ def back_up(
 
 
 def _verify_copy(copy: Path) -> dict[str, Any]:
-    """
-    Check a database copy's log entries against their hashes before it is backed up.
-
-    Return the mesh id and the number of entries, for the backup's manifest.
-    """
+    """Check a copy's entries against their hashes; return the mesh id and their number."""
     with SqliteStore(copy) as store:
         if store.meta(META_BACKFILL) is not None:
             raise NotHereYet(

@@ -47,9 +47,9 @@ async def verify_bootstrap(
     store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]
 ) -> None:
     """
-    Verify the data that this node downloaded from a peer when it joined, if not yet done.
+    Verify this node's bootstrap data, if not yet done.
 
-    A wrong snapshot is rebuilt from the log. If the log is invalid, all of the download is dropped.
+    A wrong snapshot is rebuilt from the log. If the log is invalid, all of the data is dropped.
     """
     received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     if not received_count:
@@ -128,10 +128,10 @@ def _copy_database(store: SqliteStore, folder: Path) -> Path:
 
 def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]) -> E:
     """
-    Call *load* to load a node whose initial download from a peer is not verified yet.
+    Call *load* for a node whose bootstrap data is not verified yet.
 
-    If that download is known to be invalid or loading fails, discard it, keeping the log entries
-    that this node (*author*) wrote itself, and load again.
+    If the data is known to be invalid or loading fails, discard it, keeping the entries of
+    *author*, this node, and load again.
     """
     if store.meta(META_BOOTSTRAP_FAILED) is None:
         try:
@@ -145,9 +145,9 @@ def load_bootstrapped(store: SqliteStore, author: NodeKey, load: Callable[[], E]
 
 def discard_bootstrap(store: SqliteStore, author: NodeKey) -> None:
     """
-    Delete the data downloaded from a peer on joining, keeping what this node has written since.
+    Delete the bootstrap data, keeping what this node, *author*, has written since.
 
-    *author* is this node's key. The node accepts writes again once a peer has sent it the log.
+    The node accepts writes again once a peer has sent it the log.
     """
     received_count = int.from_bytes(store.meta(META_UNVERIFIED) or b"", "big")
     mesh_id = store.meta(META_MESH) or b""

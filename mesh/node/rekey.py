@@ -136,11 +136,7 @@ def _rekey(home: Home, ticket_text: str, wall_ms: int, mode: bytes) -> RekeyResu
 
 
 def _checked_mesh_id(home: Home, salvaged: Salvage, ticket: Ticket) -> bytes:
-    """
-    Return the id of the node's mesh, after checking that the *ticket* is for it.
-
-    Raise an error if it is for another mesh, or is the one that admitted the node's old key.
-    """
+    """Return the mesh's id; raise if *ticket* is for another mesh, or admitted the old key."""
     mesh_id = salvaged.mesh_id()
     if mesh_id is None:
         raise Precondition(

@@ -102,8 +102,7 @@ def repair_home(home: Home, *, accept_absent: bool = False, alone: bool = False)
     Args:
         home: The node's home. The old files are kept next to the new ones.
         accept_absent: Resume writing after one peer has reported, for a mesh in which some peers
-            never return. If one of those has more of this node's log, the log forks: it gets two
-            different entries at one position.
+            never return. If one of those has more of this node's log, the log forks.
         alone: Resume writing without any report, for the last node of a mesh. Same risk.
 
     Raises:
@@ -314,16 +313,14 @@ def _write_records(new: Path, salvaged: Salvage, records: Sequence[Record]) -> N
 
 def describe_unreadable(store: SqliteStore) -> str:
     """
-    Describe the first undecodable database value outside the replicated log; "" if there is none.
-
-    This covers buffered writes, evidence of conflicting log entries, metadata and change events.
-
-    Raises:
-        StorageError: The database itself reported unreadable data.
+    Describe the first undecodable buffered write, fork proof, metadata or event; "" if none.
 
     Unlike entries, these have no hash. Corruption shows only as a decoding failure, which prevents
     the node from starting. `mesh doctor` therefore reports it, and a repair drops exactly the
     unreadable values.
+
+    Raises:
+        StorageError: The database itself reported unreadable data.
     """
     if not all(_is_decodable(decode_row, data) for _, data in store.pending()):
         return f"{store.path}: a buffered local write cannot be read"

@@ -75,7 +75,7 @@ def restore_home(
     so an interrupted restore does not leave a directory from which a node could start.
 
     Raises:
-        HomeExists: The directory already contains a node.
+        HomeExists: The home already contains a node.
         UsageError: The backup is encrypted, and *passphrase_file* is None.
         Precondition: The passphrase is wrong, or the file is damaged, from a newer version or not a
             backup.

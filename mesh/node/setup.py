@@ -49,11 +49,7 @@ class OtherTicket(Conflict):
 
 @frozen
 class CreatedHome:
-    """
-    The path and identity of a node's newly created home.
-
-    If the home held an unused mesh that was deleted to make way, *replaced* is its name.
-    """
+    """A new home; *replaced* names the unused mesh that was deleted to make way, if any."""
 
     home: Path
     mesh_id: bytes
@@ -66,7 +62,7 @@ class CreatedHome:
 
 def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") -> CreatedHome:
     """
-    Create a new mesh with this node as its first member, whose key is the root of all permissions.
+    Create a new mesh with this node as its founder.
 
     Args:
         home_path: The node's home, which must not contain a mesh yet. A key left by an
@@ -76,7 +72,7 @@ def init_mesh(home_path: Path, name: str, wall_ms: int, *, node_name: str = "") 
         node_name: This node's name; defaults to that of the mesh.
 
     Raises:
-        Conflict: The directory belongs to a mesh, or another process is using it.
+        Conflict: The home belongs to a mesh, or another process is using it.
         UsageError: The name is too long.
         StorageError: The disk failed.
     """
@@ -106,14 +102,14 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
     Set up a home for joining a mesh with a ticket, without connecting yet.
 
     This creates the node's key and its signed membership grant. A second call with the same ticket
-    updates only the peer addresses. A mesh that was created in this directory but never used is
+    updates only the peer addresses. A mesh that was created in this home but never used is
     replaced.
 
     Raises:
         UsageError: The ticket is mistyped or inconsistent.
         Precondition: The ticket has expired.
         Denied: The ticket's permissions do not allow admitting this node.
-        Conflict: The directory belongs to another mesh, or another process is using it.
+        Conflict: The home belongs to another mesh, or another process is using it.
         StorageError: The disk failed.
     """
     _check_name(name)
@@ -222,11 +218,7 @@ def _check_name(name: str) -> None:
 
 
 def read_chain(data: bytes | None) -> tuple[bytes, ...]:
-    """
-    Decode the stored chain of grants that admitted this node into its encoded log entries.
-
-    Return an empty tuple if none is stored.
-    """
+    """Decode the stored chain that admitted this node into encoded entries; empty if none."""
     value = decode(data, size_max=TICKET_BYTES_MAX + ENTRY_BYTES_MAX) if data else ()
     assert isinstance(value, tuple)
     return tuple(item for item in value if isinstance(item, bytes))

@@ -16,6 +16,7 @@ from mesh.node.services import Services
 from mesh.operations.attempt_scope import AttemptToken, is_memory
 from mesh.operations.token_scope import is_within, outside_subtree_error
 from mesh.operations.tokens import Token
+from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes, id_text
 from mesh.worknode.view import Views, WorknodeSummary, WorknodeView
 
@@ -88,6 +89,11 @@ class Context:
     @property
     def services(self) -> Services:
         return self.node.services
+
+    def subtree(self, name: str | None) -> WorknodeId:
+        """Return the item that *name* refers to, or the tree's root if it is empty."""
+        replica = self.node.replica
+        return resolve(replica, name) if name else replica.store.root
 
     def can_see(self, worknode_id: WorknodeId) -> bool:
         """Whether the caller may read an item. Only an API token for one subtree limits that."""

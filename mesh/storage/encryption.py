@@ -47,7 +47,7 @@ def encrypt(home: Home, passphrase: bytes) -> None:
 
     Raises:
         Precondition: The file system does not support it, or the folder has unrelated contents.
-        Conflict: The directory is in use or already encrypted.
+        Conflict: The home is in use or already encrypted.
         OSError: Disk I/O failed.
     """
     if sys.platform != "linux":

@@ -20,7 +20,6 @@ from mesh.replica.write.grants import LABEL_CHARACTERS
 from mesh.worknode.fuzzy_match import as_choice
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import ROLE_PREFIX, Role, role_of, roles_of
 from mesh.worknode.text import iso, parse_duration
 
@@ -138,7 +137,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
             "the grant needs an item or a role, to define what it allows",
             hint="name an item, such as a task, to give access to it, or use --role for the mesh",
         )
-    scope = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    scope = context.subtree(args["on"])
     requested = role_of(replica.store, args["role"]) if args["role"] else None
     perms = TASK_PERMS if requested is None else requested.perms
     ttl = args["ttl"] or (TASK_TTL if requested is None else "")

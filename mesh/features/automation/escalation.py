@@ -59,8 +59,7 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
 
     A user, an agent or a trigger asks for that help by raising an alert.
     """
-    replica = context.node.replica
-    subtree = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    subtree = context.subtree(args["on"])
     if not args["whom"] or not args["whom"][-1].startswith(PERSON):
         raise UsageError(
             "the last contact of an escalation must be a person",
@@ -76,8 +75,7 @@ async def set_(context: Context, args: EscalationSetArgs) -> Escalations:
 
 
 async def show(context: Context, args: EscalationShowArgs) -> Escalations:
-    replica = context.node.replica
-    return _view(context, resolve(replica, args["node"]) if args["node"] else replica.store.root)
+    return _view(context, context.subtree(args["node"]))
 
 
 def _view(context: Context, node: WorknodeId) -> Escalations:

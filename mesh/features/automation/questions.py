@@ -181,7 +181,7 @@ async def questions(context: Context, args: QuestionsArgs) -> list[OpenQuestion]
     """List the unanswered questions that are blocking tasks, oldest first."""
     await refresh_backlog(context.node, TimeSlices(context.node))
     replica, backlog = context.node.replica, context.node.tasks
-    root = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    root = context.subtree(args["under"])
     parked = (
         task_id
         for task_id in backlog.parked(Stage.NEEDS_ANSWER)

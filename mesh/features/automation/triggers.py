@@ -106,7 +106,7 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     fields = {**_firing_fields(context, args), "zone": args["zone"] or zone_name()}
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
-    parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    parent = context.subtree(args["under"])
     title, existing = args["name"] or _name(args), all_triggers(context)
     for node in existing:
         if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):

@@ -29,7 +29,6 @@ from mesh.replica.transient import current_members, ephemeral_label, forget_writ
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.resolve import resolve
 from mesh.worknode.roles import Role, role_of
 from mesh.worknode.text import iso, parse_duration
 
@@ -241,7 +240,7 @@ def _is_in_sync(peers: list[PeerStatus]) -> bool:
 async def invite(context: Context, args: InviteArgs) -> InviteResult:
     node = context.node
     replica = node.replica
-    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    under = context.subtree(args["under"])
     ttl_ms = parse_duration(args["ttl"]) * 1_000
     if ttl_ms == 0:
         raise UsageError(

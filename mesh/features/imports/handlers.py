@@ -25,14 +25,13 @@ from mesh.replica.replica import Replica
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import title_of
-from mesh.worknode.resolve import resolve
 
 _FOLDER_SUFFIX: Final = " import"
 
 
 async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
     """Import an export of the beads issue tracker; if interrupted, it can safely be run again."""
-    under = _parent(context, args["under"])
+    under = context.subtree(args["under"])
     # Parsing megabytes on the event loop would delay heartbeats.
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues, skipped = await trio.to_thread.run_sync(read_lines, data)
@@ -50,7 +49,7 @@ async def import_beads(context: Context, args: ImportBeadsArgs) -> ImportResult:
 
 async def import_items(context: Context, args: ImportItemsArgs) -> ImportResult:
     """Import the items that a client parsed from a file; with `dry_run`, only report changes."""
-    under, source = _parent(context, args["under"]), _source(args["name"])
+    under, source = context.subtree(args["under"]), _source(args["name"])
     data = await trio.to_thread.run_sync(_decode, args["content"])
     issues = await trio.to_thread.run_sync(unpack, data)
     issues = await _match(context, issues, worknode_id(under, CLASS_SHARED, source.key))
@@ -71,7 +70,7 @@ async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
     twice.
     """
     issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
-    replica, under = context.node.replica, _parent(context, args["under"])
+    replica, under = context.node.replica, context.subtree(args["under"])
     if replica.store.exists(worknode_id(under, CLASS_SHARED, _source(args["name"]).key)):
         return []
     matches: list[tuple[int, str]] = []
@@ -82,11 +81,6 @@ async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
             if 2 * count > len(issues):
                 matches.append((-count, name))
     return [name for _, name in sorted(matches)]
-
-
-def _parent(context: Context, under: str | None) -> WorknodeId:
-    replica = context.node.replica
-    return resolve(replica, under) if under else replica.store.root
 
 
 def _source(name: str) -> Source:

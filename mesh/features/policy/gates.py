@@ -31,7 +31,6 @@ from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import Json, from_json
@@ -137,14 +136,9 @@ def guard_writes(context: Context, item: WorknodeId) -> list[Write]:
     return [] if is_marked else [SetRegister(item, NS_PLAN, GUARDED, True)]
 
 
-def _subtree(context: Context, on: str | None) -> WorknodeId:
-    replica = context.node.replica
-    return resolve(replica, on) if on else replica.store.root
-
-
 async def add(context: Context, args: GateAddArgs) -> GateView:
     """Define a gate that a subtree's tasks must pass, replacing any of the same name."""
-    subtree, name = _subtree(context, args["on"]), args["name"].strip()
+    subtree, name = context.subtree(args["on"]), args["name"].strip()
     if not name or len(name.encode()) > _NAME_BYTES_MAX:
         raise UsageError(
             f"{name!r:.80} is not a valid name for a gate",
@@ -189,7 +183,7 @@ def _rules(args: GateAddArgs) -> GateRules:
 
 
 async def remove(context: Context, args: GateRemoveArgs) -> GateView:
-    subtree, name = _subtree(context, args["on"]), args["name"]
+    subtree, name = context.subtree(args["on"]), args["name"]
     gate = next(
         (other for other in gates_at(context.node.replica.store, subtree) if other.name == name),
         None,
@@ -209,7 +203,7 @@ async def list_(context: Context, args: GateListArgs) -> GateList:
 
     Also list the tasks below the item that were completed without passing their gates.
     """
-    replica, subtree = context.node.replica, _subtree(context, args["on"])
+    replica, subtree = context.node.replica, context.subtree(args["on"])
     gates, unattested = gates_over(replica.store, subtree), []
     for number, (_, task_id) in enumerate(await descendants(context.node, subtree, _GATED), 1):
         if number % _CHECKPOINT_ITEMS == 0:

@@ -359,17 +359,9 @@ def open_violations(context: Context, count: int) -> list[str]:
     return titles
 
 
-# -- operations -----------------------------------------------------------------------------------
-
-
-def _subtree(context: Context, on: str | None) -> WorknodeId:
-    replica = context.node.replica
-    return resolve(replica, on) if on else replica.store.root
-
-
 async def add(context: Context, args: PlanAddArgs) -> PlanView:
     """Set a subtree's plan, replacing any earlier one."""
-    replica, subtree = context.node.replica, _subtree(context, args["on"])
+    replica, subtree = context.node.replica, context.subtree(args["on"])
     phases = [_read_scope(text) for text in args["phase"]]
     agents = [_read_scope(text) for text in args["agent"]]
     keep = ["**"] if args["no_delete"] else []
@@ -429,7 +421,7 @@ def _read_scope(text: str) -> ScopeView:
 
 async def show(context: Context, args: PlanShowArgs) -> list[PlanView]:
     """List the plans of an item and its ancestors, nearest first."""
-    replica, target_id = context.node.replica, _subtree(context, args["on"])
+    replica, target_id = context.node.replica, context.subtree(args["on"])
     ancestors = (target_id, *ancestors_of(replica.store, target_id))
     return [
         _plan_view(context, subtree)
@@ -458,7 +450,7 @@ def _plan_view(context: Context, subtree: WorknodeId) -> PlanView:
 
 async def phase(context: Context, args: PlanPhaseArgs) -> PlanView:
     """Move a plan to another of its phases. The name `end` ends the plan."""
-    replica, subtree = context.node.replica, _subtree(context, args["on"])
+    replica, subtree = context.node.replica, context.subtree(args["on"])
     plan = plan_at(replica, subtree, is_any=True)
     if plan is None:
         raise NotFound(

@@ -24,7 +24,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.index.items import FINISHED_STAGES, storable, tag
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import FINISHED, Where, latest_ended
-from mesh.features.query.subtree_tasks import open_tasks_under, subtree_root
+from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -111,7 +111,7 @@ async def board(context: Context, args: BoardArgs) -> Board:
 
     If `state` names a column, tasks are listed only for that column.
     """
-    under, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
+    under, slices = context.subtree(args["under"]), TimeSlices(context.node)
     index = await current_index(context.node)
     ended_count, ended = await _finished(index, under, args)
     rows = await open_tasks_under(context, under)

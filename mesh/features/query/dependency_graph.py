@@ -10,7 +10,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import inside, key_ranges
-from mesh.features.query.subtree_tasks import open_tasks_under, subtree_root
+from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import DependencyGraphArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -57,7 +57,7 @@ async def dependency_graph(context: Context, args: DependencyGraphArgs) -> Graph
 
     The latter are included even if they are outside the subtree.
     """
-    root, slices = subtree_root(context, args["under"]), TimeSlices(context.node)
+    root, slices = context.subtree(args["under"]), TimeSlices(context.node)
     needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     open_needs: dict[WorknodeId, frozenset[WorknodeId]] = {}
     tasks = list(await open_tasks_under(context, root))

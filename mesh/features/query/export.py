@@ -22,7 +22,6 @@ from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
 from mesh.worknode.view import WorknodeView
 
@@ -66,8 +65,7 @@ class Export(TypedDict):
 
 async def export(context: Context, args: ExportArgs) -> Export:
     """Export a subtree as JSON Lines, CSV or Markdown; streamed if the caller supports it."""
-    replica = context.node.replica
-    top = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    top = context.subtree(args["node"])
     below = await descendants(context.node, top)
     items, count = chain([(0, top)], below), len(below) + 1
     if not context.has_listener and count > WORKNODES_MAX:

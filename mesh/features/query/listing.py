@@ -435,8 +435,7 @@ def _after(
 
 
 async def tree(context: Context, args: TreeArgs) -> list[TreeRow]:
-    replica = context.node.replica
-    under = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    under = context.subtree(args["node"])
     below = await descendants(
         context.node, under, depth_max=args["depth"], limit=args["limit"], internal_files=False
     )

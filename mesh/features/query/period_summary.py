@@ -17,7 +17,6 @@ from mesh.features.index.items import FINISHED_STAGES, RunFacts
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import TASKS, UNFINISHED, Where, scan
 from mesh.features.query.reports import parse_period_start
-from mesh.features.query.subtree_tasks import subtree_root
 from mesh.operations.args import PeriodSummaryArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
@@ -183,7 +182,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
 
     Cost: O(tasks), but only the tasks that were open during the period are decoded.
     """
-    root, now_ms = subtree_root(context, args["under"]), context.node.now().wall_ms
+    root, now_ms = context.subtree(args["under"]), context.node.now().wall_ms
     period = _Period(
         parse_period_start(args["since"] or "1d", now_ms, LocalZone()), now_ms, args["steps"]
     )

@@ -24,7 +24,6 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.duplicates import Duplication
 from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso, parse_duration
 
@@ -176,7 +175,7 @@ async def report(
 ) -> Report[_Finished]:
     """Count a subtree in one pass, and *describe* its latest tasks. Cost: O(items in it)."""
     node, now_ms = context.node, context.node.now().wall_ms
-    root = resolve(node.replica, args["node"]) if args["node"] else node.replica.store.root
+    root = context.subtree(args["node"])
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
     index, slices = await current_index(node), TimeSlices(node)

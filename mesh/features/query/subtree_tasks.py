@@ -6,14 +6,7 @@ from capability.ids import WorknodeId
 from mesh.features.index.subtrees import inside
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.resolve import resolve
 from mesh.worknode.task import Row
-
-
-def subtree_root(context: Context, name: str | None) -> WorknodeId:
-    """Return the id of the item that *name* refers to, or of the tree's root if it is empty."""
-    replica = context.node.replica
-    return resolve(replica, name) if name else replica.store.root
 
 
 async def open_tasks_under(context: Context, root: WorknodeId) -> dict[WorknodeId, Row]:

@@ -15,7 +15,6 @@ from mesh.features.memory import messages
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.query import period_summary as summaries
 from mesh.features.query import reports
-from mesh.features.query.subtree_tasks import subtree_root
 from mesh.features.reporting.account import Account, account
 from mesh.features.reporting.causes import Cause, causes, headline
 from mesh.features.reporting.commits import (
@@ -127,11 +126,11 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
 
 
 async def list_causes(context: Context, args: CausesArgs) -> list[Cause]:
-    return await causes(context, subtree_root(context, args["under"]), is_complete=args["all"])
+    return await causes(context, context.subtree(args["under"]), is_complete=args["all"])
 
 
 async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
-    replica, root = context.node.replica, subtree_root(context, args["node"])
+    replica, root = context.node.replica, context.subtree(args["node"])
     if args["queue"]:
         return {"of": reference(replica, root), "queues": await queues(context, root)}
 
@@ -152,7 +151,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
 
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
     summary = await summaries.period_summary(context, args)
-    root, replica = subtree_root(context, args["under"]), context.node.replica
+    root, replica = context.subtree(args["under"]), context.node.replica
     return {
         **summary,
         **await account(context, root, _ms(summary["since"]), _ms(summary["until"])),

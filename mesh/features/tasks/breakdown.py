@@ -263,7 +263,7 @@ def require_approved(context: Context, task: WorknodeId) -> None:
 async def set_approval(context: Context, args: BreakdownApprovalArgs) -> ApprovalSetting:
     """Show or set whether the breakdowns in a subtree wait for a person."""
     replica = context.node.replica
-    item = resolve(replica, args["on"]) if args["on"] else replica.store.root
+    item = context.subtree(args["on"])
     if args["setting"] is not None:
         _require_planner(context, item, "change whether breakdowns need approval")
         await context.submit([SetRegister(item, NS_PLAN, _NEEDS_APPROVAL, args["setting"] == "on")])

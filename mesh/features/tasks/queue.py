@@ -99,7 +99,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
 async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
     """Requeue the failed or expired tasks at and below an item."""
     replica, backlog = context.node.replica, context.node.tasks
-    root = resolve(replica, args["node"]) if args["node"] else replica.store.root
+    root = context.subtree(args["node"])
     now_ms = context.node.now().wall_ms
     requeued = []
     for task_id in backlog.open():

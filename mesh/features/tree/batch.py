@@ -149,7 +149,7 @@ async def batch(context: Context, args: BatchArgs) -> list[Planned]:
             hint="pass a JSON array of tasks as the argument, or on standard input with --file -",
         )
     steps, replica = parse_plan(args["plan"]), context.node.replica
-    root = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    root = context.subtree(args["under"])
     ids, writes = await compose_batch(context, root, steps)
     await context.submit(writes)
     return [

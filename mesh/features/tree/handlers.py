@@ -97,7 +97,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
     fields = changes_of(args, name_of(context), is_create=True).initial()
     key = None if args["key"] is None else shared_key(args["key"])
-    parent = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    parent = context.subtree(args["under"])
     composed = create_writes(
         parse_context(context),
         author=replica.author,

@@ -32,7 +32,6 @@ from mesh.worknode.levels import (
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import Field
 from mesh.worknode.text import id_text
 from mesh.worknode.view import kind_of
@@ -98,7 +97,7 @@ class Levels(TypedDict, total=False):
 async def levels_set(context: Context, args: LevelsSetArgs) -> list[FieldLevel]:
     """Set the consistency level, such as eventual or consensus, of a field within a subtree."""
     replica = context.node.replica
-    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    subtree = context.subtree(args["under"])
     name, field = _parse_field(context, args["field"])
     _check_level_applies(name, field, args["level"])
     groups: tuple[bytes, ...] = ()
@@ -188,7 +187,7 @@ def _check_level_applies(name: str, field: Field, level: str) -> None:
 async def levels_list(context: Context, args: LevelsListArgs) -> list[FieldLevel]:
     """List the fields' consistency levels that are set on an item or inherited by it."""
     replica = context.node.replica
-    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    subtree = context.subtree(args["under"])
     configured: dict[str, Level] = {}
     for ancestor in (subtree, *ancestors_of(replica.store, subtree)):
         configured = {**dict(levels_at(replica.store, ancestor)), **configured}

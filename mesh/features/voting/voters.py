@@ -27,7 +27,6 @@ from mesh.worknode.levels import LevelName, levels_at
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE, PERMITS, VOTERS
-from mesh.worknode.resolve import resolve
 from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_text
 from mesh.worknode.voters import FIELD, nearest_voters, voters_at
@@ -99,7 +98,7 @@ class VotersChange(VotersView):
 async def add(context: Context, args: VotersAddArgs) -> VotersChange:
     """Add voters to a subtree, and hand its open exclusive tasks over where possible."""
     replica = context.node.replica
-    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    subtree = context.subtree(args["under"])
     keys, unable = set(voters_at(replica.store, subtree)), abstaining(context.node)
     new = {_member(context, reference): reference for reference in (args["who"], *args["others"])}
     for key, reference in new.items():
@@ -124,7 +123,7 @@ async def add(context: Context, args: VotersAddArgs) -> VotersChange:
 async def remove(context: Context, args: VotersRemoveArgs) -> VotersChange:
     """Remove voters from a subtree, and hand its open exclusive tasks over where possible."""
     replica = context.node.replica
-    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    subtree = context.subtree(args["under"])
     keys = voters_at(replica.store, subtree)
     removed = {
         _member(context, reference, keys): reference for reference in (args["who"], *args["others"])
@@ -181,8 +180,7 @@ def _member(context: Context, reference: str, among: Sequence[NodeKey] = ()) -> 
 
 async def voters(context: Context, args: VotersListArgs) -> VotersView:
     """List a subtree's voters, whether a majority is available, and the stuck tasks."""
-    replica = context.node.replica
-    subtree = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    subtree = context.subtree(args["under"])
     return await _voters_view(context, subtree)
 
 
