@@ -20,7 +20,14 @@ from mesh.worker.git.process import Git
 
 STEPS = {
     *("fetch", "add", "merge", "push", "bundle", "update-ref", "remove"),
-    *("landing_claim", "attach", "landing_receipt", "lander_advance", "landing_accept"),
+    *(
+        "landing_claim",
+        "attach",
+        "file_upload",
+        "landing_receipt",
+        "lander_advance",
+        "landing_accept",
+    ),
 }
 
 

@@ -27,7 +27,10 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
 @pytest.mark.parametrize(
     ("via", "expected"),
     [
-        ("origin", {"fetch", "landing_claim", "merge", "attach", "push", "landing_accept"}),
+        (
+            "origin",
+            {"fetch", "landing_claim", "merge", "landing_receipt", "push", "landing_accept"},
+        ),
         ("mesh", {"fetch", "landing_claim", "merge", "bundle", "lander_advance", "landing_accept"}),
     ],
 )
