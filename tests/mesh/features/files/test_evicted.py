@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from mesh.core.errors import DamagedRecord
 from mesh.features.files import replication
 from mesh.features.files.replication import Replicator, sole_copies
 from mesh.features.files.storage import FileStorage
@@ -97,3 +98,20 @@ async def test_a_file_whose_holders_are_offline_is_not_read_again_and_again(tmp_
         await until(lambda: away in replicator._online())
         await replicator.review()
         assert list(replicator._pending) == [id_bytes(file["id"])]
+
+
+async def test_a_damaged_page_stops_the_sweep_before_it_removes_anything(tmp_path, monkeypatch):
+    monkeypatch.setattr(replication, "ORPHAN_S", 0)
+    async with mesh_of(tmp_path) as mesh:
+        anna, replicator = mesh.anna, sweeper(mesh.anna, monkeypatch)
+        file = await attach(anna, await anna.new("task"), b"data")
+        await evict(anna, file)
+        records = anna.node.replica.store.worknodes
+        with monkeypatch.context() as patch:
+            patch.setattr(records.finished.pages, "unsaved", {})
+            records.finished._cache.clear()
+            records._recent.clear()
+            for _ in range(3):
+                with pytest.raises(DamagedRecord):
+                    await replicator.review()
+        assert blob(anna, file).exists()
