@@ -26,6 +26,7 @@ from tests.bench.measure import cpu_s, percentile, rss_bytes
 _WORKERS: Final = 2
 #: The time in which the workers start their jobs, per job.
 _START_S: Final = 0.1
+_RECOVER_S_MAX: Final = 15
 #: A step ends early once the node is this far behind.
 _HOPELESS_S: Final = 3 * LAG_S_MAX
 #: The search ends when the fewest agents that overload the node are at most this many times the
@@ -40,7 +41,8 @@ class _LocalAgents:
     projects: list[Project]
     jobs: int
     delays_s: list[float] = field(factory=list)
-    due: int = 0
+    created: int = 0
+    _due_s: float = 0.0
 
     @classmethod
     @contextmanager
@@ -55,11 +57,27 @@ class _LocalAgents:
             yield cls(projects, jobs)
 
     async def feed(self) -> None:
-        start_s = trio.current_time()
-        for self.due in count():
-            await trio.sleep_until(due_s := start_s + self.due * TASK_S / self.jobs)
-            await trio.to_thread.run_sync(self.projects[self.due % _WORKERS].add, TASK_S)
+        self._due_s = trio.current_time()
+        for self.created in count():
+            await trio.sleep_until(due_s := self._due_s)
+            self._due_s += TASK_S / self.jobs
+            await trio.to_thread.run_sync(self.projects[self.created % _WORKERS].add, TASK_S)
             self.delays_s.append(trio.current_time() - due_s)
+
+    @property
+    def overdue_s(self) -> float:
+        """How long the next task has been due, because a call is still unanswered."""
+        return trio.current_time() - self._due_s
+
+    async def recover(self) -> None:
+        """Forget the tasks that are overdue, and let the node get over whatever delayed them."""
+        for _ in range(_RECOVER_S_MAX):
+            self._due_s = max(self._due_s, trio.current_time())
+            self.delays_s.clear()
+            await trio.sleep(1)
+            if max(self.overdue_s, 0, *self.delays_s) < LAG_S_MAX / 4:
+                break
+        self.delays_s.clear()
 
 
 def next_machines(steps: Sequence[Result], most: int) -> int | None:
@@ -95,9 +113,8 @@ async def _step(
     # A collection would pause the generator.
     gc.collect()
     gc.freeze()
-    await trio.sleep(LAG_S_MAX)
+    await local.recover()
     peers.lags_s.clear()
-    local.delays_s.clear()
     before = clocks()
     with trio.move_on_after(seconds):
         async with trio.open_nursery() as nursery:
@@ -112,7 +129,7 @@ async def _step(
         machines=machines,
         entries_per_s=entries / took_s,
         lag_s=_p99(peers.lags_s),
-        delay_s=_p99(local.delays_s),
+        delay_s=max(_p99(local.delays_s), local.overdue_s),
         cpu=node_s / took_s,
         generator_cpu=own_s / took_s,
         memory_bytes=rss_bytes(pid),
@@ -162,6 +179,6 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         aged_tasks=aged.tasks,
         entries_per_task=entries_per_task,
         replayed=(replayed, round(peers.written / entries_per_task)),
-        local=(own, local.due),
+        local=(own, local.created),
         copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
     )

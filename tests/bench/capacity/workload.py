@@ -71,7 +71,7 @@ class Trial:
     Attributes:
         aged_tasks: The finished tasks in its home at the start.
         replayed: The other machines' tasks that it saw completed, and those due by their entries.
-        local: Its own workers' completed tasks, and those that were due.
+        local: Its own workers' completed tasks, and those that they were given meanwhile.
         copies: The other machines' files that it has fetched.
     """
 
