@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import socket
 import subprocess
 import sys
@@ -162,6 +163,13 @@ class Project:
         self._node, self._mode, self._clone = node, mode, clone(make_origin(folder), "clone")
         self.id = node.ask("create", title=folder.name, kind="project")["id"]
         self.tasks: list[str] = []
+        self._starts = folder / "starts"
+        self._starts.touch()
+
+    def started(self) -> int:
+        """Return the number of commands that the worker has started."""
+        self._node.check(self._worker)
+        return self._starts.stat().st_size
 
     def add(self, seconds: float) -> None:
         """Create a task whose command takes this long."""
@@ -173,6 +181,7 @@ class Project:
     @contextmanager
     def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
         options, script = MODES[self._mode]
+        script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
         words += ("--no-keep-awake",) if self._node.version == CURRENT else ()
         with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:

@@ -17,15 +17,13 @@ from attrs import define, field
 
 from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.homes import AgedHome
-from tests.bench.capacity.nodes import Node, Project
+from tests.bench.capacity.nodes import Node, Project, wait_until
 from tests.bench.capacity.peers import Peers
 from tests.bench.capacity.workload import AGENTS, LAG_S_MAX, TASK_S, Result, Trial
 from tests.bench.measure import cpu_s, percentile, rss_bytes
 
 #: One `mesh work` has at most 64 jobs.
 _WORKERS: Final = 2
-#: The time in which the workers start their jobs, per job.
-_START_S: Final = 0.1
 _RECOVER_S_MAX: Final = 15
 #: A step ends early once the node is this far behind.
 _HOPELESS_S: Final = 3 * LAG_S_MAX
@@ -63,6 +61,9 @@ class _LocalAgents:
             self._due_s += TASK_S / self.jobs
             await trio.to_thread.run_sync(self.projects[self.created % _WORKERS].add, TASK_S)
             self.delays_s.append(trio.current_time() - due_s)
+
+    def have_started(self) -> bool:
+        return sum(project.started() for project in self.projects) >= self.jobs
 
     @property
     def overdue_s(self) -> float:
@@ -153,9 +154,9 @@ async def _steps(
     steps: list[Result] = []
     async with trio.open_nursery() as nursery:
         peers = Peers(aged, nursery)
-        await peers.connect((host, int(port)))
         nursery.start_soon(local.feed)
-        await trio.sleep(_START_S * plan.jobs)
+        await trio.to_thread.run_sync(wait_until, local.have_started, "the workers' first tasks")
+        await peers.connect((host, int(port)))
         for machines in plan.machines or iter(lambda: next_machines(steps, peers.most), None):
             steps.append(await _step(node.pid, peers, local, machines, plan.seconds))
             plan.on_step(steps[-1])
