@@ -125,7 +125,8 @@ class Peers:
             link.send(Relay(wanted=False, authors=keys))
             self._nursery.start_soon(self._announce, len(self._links), link)
             self._links.append(link)
-        await self._dial(address, self._observer)
+        link = await self._dial(address, self._observer)
+        self._nursery.start_soon(self._beat, self._observer, link)
 
     async def _dial(self, address: tuple[str, int], signer: SeedSigner) -> _Link:
         keys = ChannelKeys.create(signer, self._log.mesh_id)
@@ -142,7 +143,8 @@ class Peers:
     async def grow(self, machines: int) -> None:
         """Start machines up to this number, each at a random point of its first round."""
         for number in range(self._online, max(machines, _SOURCES)):
-            self._nursery.start_soon(self._beat, number)
+            signer, link = self._authors[number].signer, self._links[number % _SOURCES]
+            self._nursery.start_soon(self._beat, signer, link)
             self._online += 1
         script = self._script
         for number in range(len(self._players), machines):
@@ -188,12 +190,12 @@ class Peers:
                 link.send(Have(0, unnamed, items))
                 unnamed = ()
 
-    async def _beat(self, number: int) -> None:
-        signer, pause_ms = self._authors[number].signer, self._random.randrange(BEAT_MS)
+    async def _beat(self, signer: SeedSigner, link: _Link) -> None:
+        pause_ms = self._random.randrange(BEAT_MS)
         while True:
             beat = Beat(signer.public, wall_ms(), "", 0, BEAT_MS)
             signature = signer.sign(beat.signed_bytes(self._log.mesh_id))
-            self._links[number % _SOURCES].send(evolve(beat, signature=signature))
+            link.send(evolve(beat, signature=signature))
             await trio.sleep(pause_ms / 1000)
             pause_ms = BEAT_MS
 
