@@ -45,7 +45,13 @@ def _evict_finished(entry_store: EntryStore) -> Iterator[None]:
     for _ in range(len(store.dirty) // _STEP_RECORDS):
         entry_store.hash.update(store, most=_STEP_RECORDS)
         yield
-    candidates = store.worknodes.packed_matching(is_evictable)
+    # Items of the same age share a page, so that a walk reads each page of the log's index once.
+    ages = {}
+    for count, node in enumerate(store.worknodes.packed_matching(is_evictable), 1):
+        ages[node] = 0 if (creation := store.creation(node)) is None else creation[0]
+        if count % _STEP_RECORDS == 0:
+            yield
+    candidates = sorted(ages, key=ages.__getitem__)
     for count, (node, record) in enumerate(list(store.worknodes.hot().items()), 1):
         if record.creates and is_finished(record, store.order):
             candidates.append(node)

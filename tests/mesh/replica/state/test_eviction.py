@@ -30,6 +30,7 @@ from mesh.worknode import finished_tasks, origin_index
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.file_index import FileIndex
 from mesh.worknode.names import short_id
+from mesh.worknode.record import pack_record
 from tests.mesh.replica.checks import observer
 from tests.mesh.replica.member import MemberHarness
 from tests.mesh.replica.oracle import state_of
@@ -220,6 +221,15 @@ def test_a_reader_that_never_looks_keeps_only_archived_items():
     harness.node.write(Move(tasks[0], TRASH))
     save(harness)
     assert changed & set(tasks) == {tasks[0]}
+
+
+def test_packed_items_are_evicted_in_the_order_of_their_creation():
+    harness, tasks = with_finished(9)
+    store = harness.node.replica.store
+    for task in reversed(tasks):
+        store.worknodes.put_packed(task, pack_record(store.worknodes.hot().pop(task), store.order))
+    save(harness)
+    assert list(store.worknodes.finished) == tasks
 
 
 def test_big_results_get_pages_of_their_own(monkeypatch):
