@@ -3,9 +3,9 @@ Memory, disk and start-up time of a node with many finished tasks, and the time 
 
 The homes are those of `tests.bench.capacity.homes`, so each task has the records that `mesh work`
 leaves. Memory is the node's resident set once it is idle after a start. The figures per task are
-the difference from a nearly empty home.
+the difference between two homes, both large enough to fill the node's caches.
 
-    python -m tests.bench.finished_tasks [FOLDER [TASKS [VERSION]]]
+    python -m tests.bench.finished_tasks [FOLDER [VERSION [TASKS TASKS]]]
 
 Building each home takes up to 20 minutes. They are kept in FOLDER, if one is named, and reused.
 """
@@ -26,9 +26,7 @@ from tests.bench.capacity.homes import AgedHome, aged_home
 from tests.bench.capacity.nodes import CURRENT, MODES, Node
 from tests.bench.measure import Results, Row, cpu_s, rss_bytes, table
 
-TASKS: Final = 100_000
-#: Enough for a node to have loaded the code that handles finished tasks.
-_FEW: Final = 1_000
+SIZES: Final = (20_000, 100_000)
 _MEMORY, _DISK = ("memory after a start", "MiB"), ("databases", "MiB")
 
 
@@ -67,22 +65,23 @@ def measure(aged: AgedHome, folder: Path) -> dict[tuple[str, str], float]:
     return figures
 
 
-def _rows(homes: Path, scratch: Path, tasks: int, version: str, mode: str) -> Iterator[Row]:
-    few, many = (aged_home(homes, version, mode, count) for count in (_FEW, tasks))
-    small, large = measure(few, scratch), measure(many, scratch)
-    size = f"{many.tasks:,} finished tasks, {mode}"
-    for (name, unit), value in large.items():
-        yield Row(name, version, size, value, unit)
+def _rows(few: AgedHome, many: AgedHome, folder: Path) -> Iterator[Row]:
+    small, large = measure(few, folder), measure(many, folder)
+    for home, figures in ((few, small), (many, large)):
+        for (name, unit), value in figures.items():
+            yield Row(name, home.version, f"{home.tasks:,} tasks, {home.mode}", value, unit)
     for key, target in ((_MEMORY, "≤ 400 B"), (_DISK, "")):
         per_task = (large[key] - small[key]) * 2**20 / (many.tasks - few.tasks)
-        yield Row(f"{key[0]}, per task", version, size, per_task, "B", target)
+        yield Row(f"{key[0]}, per task", many.version, many.mode, per_task, "B", target)
 
 
-def run_benchmark(kept: str = "", tasks: int | str = TASKS, version: str = CURRENT) -> Results:
+def run_benchmark(kept: str = "", version: str = CURRENT, *sizes: str) -> Results:
+    rows: list[Row] = []
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        where = (Path(kept or folder), Path(folder))
-        rows = (row for mode in MODES for row in _rows(*where, int(tasks), version, mode))
-        return Results(tuple(rows))
+        for mode in MODES:
+            homes = (aged_home(Path(kept or folder), version, mode, int(n)) for n in sizes or SIZES)
+            rows += _rows(*homes, Path(folder))
+    return Results(tuple(rows))
 
 
 if __name__ == "__main__":
