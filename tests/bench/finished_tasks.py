@@ -55,12 +55,12 @@ def measure(aged: AgedHome, folder: Path) -> dict[tuple[str, str], float]:
         node.wait_until_idle()
         figures["node CPU until idle", "s"] = cpu_s(node.pid)
         figures[_MEMORY] = rss_bytes(node.pid) / 2**20
-        task = node.ask("list", status=["completed"], limit=1)[0]["id"]
-        assert timed("show", task)["status"] == "completed"
-        # A result starts with its task's id, and nothing else is unique in a replay.
-        assert timed("search", task)
+        (task,) = node.ask("list", status=["completed"], limit=1)
+        assert timed("show", task["id"])["status"] == "completed"
+        # Titles repeat with each round of the replay, so one task in 48 matches.
+        assert timed("search", task["title"])
         assert timed("report")["percent"] == 100
-        timed("reopen", task)
+        timed("reopen", task["id"])
     shutil.rmtree(node.home)
     return figures
 
