@@ -38,11 +38,13 @@ from mesh.gossip.messages import (
     Rows,
 )
 from mesh.node.clock import wall_ms
+from mesh.node.file_subjects import pack_subject
 from mesh.node.handshake import ChannelKeys, run_handshake
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
+from mesh.transfer.packs import PREFIX_BYTES, encode_pack
 from tests.bench.capacity.history import signer_of
 from tests.bench.capacity.homes import AgedHome
 from tests.bench.capacity.replay import Author, Log, Player, Script
@@ -102,7 +104,7 @@ class Peers:
     """
 
     def __init__(self, home: AgedHome, nursery: trio.Nursery) -> None:
-        self._script, self._log = Script(home.recording), Log(home.mesh_id)
+        self._script, self._log = Script(home.recording), Log(home.mesh_id, PREFIX_BYTES)
         self._nursery, self._random = nursery, Random(SEED)
         self._authors = [Author(signer_of(n), leaf) for n, leaf in enumerate(home.grants)]
         self._observer = self._authors.pop().signer
@@ -211,6 +213,13 @@ class Peers:
                     link.flush()
         raise ConnectionError("the node closed a link")
 
+    def _serve(self, subject: bytes) -> bytes:
+        is_pack = subject[:1] == pack_subject(())
+        starts = range(1, len(subject), PREFIX_BYTES) if is_pack else [1]
+        files = [self._log.content(subject[start:]) or b"" for start in starts]
+        self.served.update(hashlib.sha256(file).digest() for file in files)
+        return encode_pack(files) if is_pack else files[0]
+
     def _handle(self, link: _Link, message: Any) -> None:
         match message:
             case Push(entries) if link.key == self._observer.public:
@@ -226,8 +235,7 @@ class Peers:
                 if (content := self._log.content(subject[1:])) is not None:
                     link.send(Chunk((*route, link.key), query, len(content), b""))
             case Read(route, query, subject, offset, length):
-                content = self._log.content(subject[1:]) or b""
-                self.served.add(hashlib.sha256(content).digest())
+                content = self._serve(subject)
                 link.send(Chunk(route, query, len(content), content[offset : offset + length]))
             case Goodbye():
                 raise ConnectionError(f"the node refused a peer: {message.text}")

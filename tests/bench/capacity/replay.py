@@ -19,7 +19,14 @@ from attrs import define, field, frozen
 
 from capability.data_body import decode_data, parse_op
 from capability.entry import KIND_DATA, LANE_DATA, Entry, decode_entry, make_entry
-from capability.ids import CLASS_OWN, ID_BYTES, NONCE_BYTES, root_worknode, worknode_id
+from capability.ids import (
+    CLASS_OWN,
+    ID_BYTES,
+    NONCE_BYTES,
+    WORKNODE_BYTES,
+    root_worknode,
+    worknode_id,
+)
 from capability.keys import SeedSigner
 from capability.limits import HEADS_MAX
 from capability.ops import Create
@@ -150,9 +157,11 @@ class Log:
 
     Attributes:
         files: The recorded content and the salt of each replayed file, by the id of its record.
+        id_bytes: The length of those ids, since a peer may name a file by a prefix.
     """
 
     mesh_id: bytes
+    id_bytes: int = WORKNODE_BYTES
     files: dict[bytes, tuple[bytes, bytes]] = field(factory=dict)
     _hlc: int = 0
     _latest: dict[Author, bytes] = field(factory=dict)
@@ -185,7 +194,8 @@ class Log:
         return entry
 
     def content(self, item: bytes) -> bytes | None:
-        return _salted(*self.files[item]) if item in self.files else None
+        found = self.files.get(item[: self.id_bytes])
+        return found and _salted(*found)
 
 
 def _salted(content: bytes, salt: bytes) -> bytes:
@@ -229,7 +239,7 @@ class Player:
         for item, parent, key_class, key in template.creates:
             self._rename(item, worknode_id(new[parent], key_class, self._fill(key)))
         for item, old in template.files:
-            log.files[new[item]] = self._blobs[old], self._salts[old]
+            log.files[new[item][: log.id_bytes]] = self._blobs[old], self._salts[old]
         refs, nheads = [new[ref] for ref in template.refs], template.nheads
         if len(refs) < HEADS_MAX:
             # Operations cite references by position, so further heads can only come last. That
