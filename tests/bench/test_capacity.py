@@ -18,6 +18,7 @@ def _step(machines, *, limit):
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_replayed_landings_complete_their_tasks_in_the_home_and_on_the_running_node(tmp_path):
     aged = aged_home(tmp_path, CURRENT, "land", 20, recorded=4)
     assert aged.tasks == 24

@@ -66,6 +66,8 @@ class _Link:
     key: bytes
     stream: trio.SocketStream
     channel: Channel
+    #: Set by the node's first heartbeat. It relays no entries on the link before that.
+    accepted: trio.Event = field(factory=trio.Event)
     _output: bytearray = field(factory=bytearray)
     _wake: trio.Event = field(factory=trio.Event)
 
@@ -140,6 +142,7 @@ class Peers:
         self._nursery.start_soon(link.write)
         self._nursery.start_soon(link.ping)
         self._nursery.start_soon(self._read, link)
+        await link.accepted.wait()
         return link
 
     async def grow(self, machines: int) -> None:
@@ -225,6 +228,8 @@ class Peers:
             case Push(entries) if link.key == self._observer.public:
                 due = filter(None, (self.due_s.pop(entry, None) for entry in entries))
                 self.lags_s += [trio.current_time() - due_s for due_s in due]
+            case Beat():
+                link.accepted.set()
             case Roots(auth_root, data_root, nonce):
                 link.send(RootsReply(auth_root, data_root, nonce, equal=True))
             case Rows(exchange, base, last=True):
