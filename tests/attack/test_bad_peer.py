@@ -20,7 +20,7 @@ from crdt.codec import encode
 from crdt.hlc import pack
 from mesh.channel import ChannelError
 from mesh.core.effects import Effect
-from mesh.core.inputs import Address, Input
+from mesh.core.inputs import Address
 from mesh.core.writes import SetRegister
 from mesh.engine.wire import encode_message
 from mesh.gossip.messages import Get, Hello, Push, Range, Roots, Rows
@@ -120,9 +120,9 @@ def batches(monkeypatch: pytest.MonkeyPatch) -> Counter[Driver[Any]]:
     counts: Counter[Driver[Any]] = Counter()
     collect = Driver._collect
 
-    def counting_collect(driver: Driver[Any], taken: list[Input]) -> list[Effect]:
+    def counting_collect(driver: Driver[Any], *arguments: Any) -> list[Effect]:
         counts[driver] += 1
-        return collect(driver, taken)
+        return collect(driver, *arguments)
 
     monkeypatch.setattr(Driver, "_collect", counting_collect)
     return counts
