@@ -23,19 +23,19 @@ def test_replayed_landings_complete_their_tasks_in_the_home_and_on_the_running_n
     aged = aged_home(tmp_path, CURRENT, "land", 20, recorded=4)
     assert aged.tasks == 24
     trial = run_trial(aged, tmp_path, Plan(seconds=1, machines=[2], jobs=2))
-    assert [step.agents for step in trial.steps] == [300]
+    assert [step.agents for step in trial.steps] == [200]
     # Each machine has at least played the recording's setup, which lands four tasks.
     assert trial.replayed[0] >= 8
 
 
-@pytest.mark.parametrize("limit", [-1, 0, 2, 3, 40, 399, 500])
+@pytest.mark.parametrize("limit", [0, 1, 3, 4, 40, 399, 500])
 def test_the_search_ends_near_the_limit(limit):
     steps = []
     while (machines := next_machines(steps, 399)) is not None:
         steps.append(_step(machines, limit=limit))
         assert len(steps) < 12
     served = max((step.agents for step in steps if step.keeps_up), default=0)
-    assert served <= 100 * (min(limit, 399) + 1) <= 1.15 * served
+    assert served <= 100 * min(limit, 399) <= 1.15 * served
 
 
 def test_the_report_names_the_last_step_within_the_limit():
@@ -47,8 +47,8 @@ def test_the_report_names_the_last_step_within_the_limit():
         "copies": 1,
     }
     results = {
-        name: Trial(steps=[_step(machines, limit=limit) for machines in (0, 9, 19)], **work)
-        for name, limit in (("a & b", 9), ("slow", -1))
+        name: Trial(steps=[_step(machines, limit=limit) for machines in (1, 10, 20)], **work)
+        for name, limit in (("a & b", 10), ("slow", 0))
     }
     assert "| a & b | 1,000 | 2,000 |" in report.tables(results)
     assert "| slow | none | 100 |" in report.tables(results)

@@ -2,8 +2,8 @@
 Measure how many agents a mesh carries, with the traffic of real `mesh work` on an aged home.
 
 For each version and mode, a worker's entries are recorded and then replayed with fresh ids: first
-into a home, as its history, and then to the running node, as the work of N other machines. The node
-also runs real workers. Every machine has 100 agents that each finish a task a minute. N grows until
+into a home, as its history, and then to the running node, as the work of N other machines. Each has
+100 agents that finish a task a minute, and the node runs 20 with real workers. N grows until
 replication lag or the delay of local calls reaches one second (99th percentile).
 
 Building each home takes up to 20 minutes, and each trial about four.

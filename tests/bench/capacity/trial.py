@@ -19,12 +19,14 @@ from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.homes import AgedHome
 from tests.bench.capacity.nodes import Node, Project, wait_until
 from tests.bench.capacity.peers import Peers
-from tests.bench.capacity.workload import AGENTS, LAG_S_MAX, TASK_S, Result, Trial
+from tests.bench.capacity.workload import LAG_S_MAX, LOCAL_AGENTS, TASK_S, Result, Trial
 from tests.bench.measure import cpu_s, percentile, rss_bytes
 
-#: One `mesh work` has at most 64 jobs.
 _WORKERS: Final = 2
 _RECOVER_S_MAX: Final = 15
+#: A step that fails while the node uses less of a core is repeated once. One pause, such as for
+#: the imports after a start, would otherwise end the search.
+_BUSY: Final = 0.75
 #: A step ends early once the node is this far behind.
 _HOPELESS_S: Final = 3 * LAG_S_MAX
 #: The search ends when the fewest agents that overload the node are at most this many times the
@@ -86,9 +88,9 @@ def next_machines(steps: Sequence[Result], most: int) -> int | None:
     served = max((step for step in steps if step.keeps_up), key=_size, default=None)
     failed = min((step for step in steps if not step.keeps_up), key=_size, default=None)
     if served is None:
-        return 3 if failed is None else 0 if failed.machines else None
+        return 4 if failed is None else failed.machines // 2 or None
     if failed is None:
-        machines = min((4 if served.cpu < 0.4 else 2) * (served.machines + 1) - 1, most)
+        machines = min((4 if served.cpu < 0.5 else 2) * served.machines, most)
     elif failed.agents > _PRECISION * served.agents:
         machines = (served.machines + failed.machines) // 2
     else:
@@ -143,7 +145,7 @@ class Plan:
 
     seconds: float
     machines: Sequence[int] = ()
-    jobs: int = AGENTS
+    jobs: int = LOCAL_AGENTS
     on_step: Callable[[Result], object] = lambda _: None
 
 
@@ -158,8 +160,11 @@ async def _steps(
         await trio.to_thread.run_sync(wait_until, local.have_started, "the workers' first tasks")
         await peers.connect((host, int(port)))
         for machines in plan.machines or iter(lambda: next_machines(steps, peers.most), None):
-            steps.append(await _step(node.pid, peers, local, machines, plan.seconds))
-            plan.on_step(steps[-1])
+            for _ in range(2):
+                plan.on_step(step := await _step(node.pid, peers, local, machines, plan.seconds))
+                if step.keeps_up or step.cpu > _BUSY:
+                    break
+            steps.append(step)
         nursery.cancel_scope.cancel()
     return sorted(steps, key=_size), peers
 
