@@ -267,7 +267,8 @@ _SEARCH: Final = Operation(
     ),
     effect="read",
     help="Search items for a text, best match first.",
-    text="All fields are searched, ignoring case. Example: `mesh search login timeout`.",
+    text="Fields and comments are searched, ignoring case, but not one-line results. "
+    "Example: `mesh search login timeout`.",
     answer="a list of items",
     errors=_LIST.errors,
     sent_as="list",
