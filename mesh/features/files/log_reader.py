@@ -147,7 +147,7 @@ async def task_log(context: Context, args: TaskLogArgs) -> LogChunk:
 
 async def read_log(context: Context, task: WorknodeId, args: TaskLogArgs | LogsArgs) -> LogChunk:
     """
-    Read the output of one run (attempt) of a task; by default, the latest with a log.
+    Read the output of one attempt at a task; by default, the latest with a log.
 
     Raises:
         NotFound: There is no such log, or it was deleted or has expired.
