@@ -7,7 +7,7 @@ proofs follow, then entry ranges, authority before data, in windows of `WINDOW_B
 flight per link. Finally the roots are compared again, so "in sync" always rests on exchanged
 digests. The protocol is symmetric: if both sides start at once, both exchanges are answered.
 
-The engine drives it as follows. Each method returns effects or an `Reconciled`.
+The engine drives it as follows. Each method returns effects or a `Reconciled`.
 
 - `link_ready` after the peer's hello is accepted, and `link_closed` when the link closes.
 - `handle(link, message, now)` for every message except hello, goodbye and push. Pass

@@ -17,6 +17,7 @@ from mesh.worker.git.target import command_of
 from mesh.worker.git.turn_runner import TurnRunner
 from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.git.worktree import name_files
+from mesh.worker.protocols import as_pairs
 from mesh.worker.queue import turn as steps
 
 if TYPE_CHECKING:
@@ -151,9 +152,5 @@ class Proposal(TurnRunner):
 
     def _record(self, pull: PullRequest, delivered: str | None = None, **more: Any) -> None:
         fields = {"number": pull.number, "url": pull.url, "branch": pull.branch, "state": "open"}
-        arguments = {"fields": pairs(fields | more), "delivered": delivered}
+        arguments = {"fields": as_pairs(fields | more), "delivered": delivered}
         self._client.call("pull_request_record", {**self._task, **arguments})
-
-
-def pairs(fields: dict[str, Any]) -> list[list[Any]]:
-    return [list(pair) for pair in fields.items()]

@@ -14,13 +14,12 @@ from mesh.core.errors import MeshError
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for
 from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
-from mesh.worker.forge.proposal import pairs
 from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, Review, State, Verdict
 from mesh.worker.git.merge import Merger
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
-from mesh.worker.protocols import Client
+from mesh.worker.protocols import Client, as_pairs
 from mesh.worknode.stage import Stage
 
 if TYPE_CHECKING:
@@ -112,7 +111,7 @@ class Watcher:
         is_known = record is not None and record["number"] == pull.number
         recorded = record["state"] if record and is_known else State.OPEN
         flags = {"is_claimed": task["is_claimed"], "is_proposed": task["is_proposed"]}
-        arguments = {"node": task["id"], "fields": pairs({**fields, "state": pull.state.value})}
+        arguments = {"node": task["id"], "fields": as_pairs({**fields, "state": pull.state.value})}
         if pull.state is State.OPEN and pull.base == self.instead_of:
             self.forge.edit_pull(pull.number, base=self.server.branch)
             pull = self.forge.pull(pull.number)
@@ -123,14 +122,14 @@ class Watcher:
                 pass
             case Step.COMPLETE:
                 if not is_known:
-                    client.call("pull_request_record", {**arguments, "fields": pairs(fields)})
+                    client.call("pull_request_record", {**arguments, "fields": as_pairs(fields)})
                 self._complete(client, task, pull)
             case Step.CLOSE:
                 ending = "was cancelled" if task["stage"] == Stage.CANCELLED else "is done"
                 why = f"Task `{task['short']}` {ending}, so this pull request is not needed."
                 issues.set_status(self.forge, pull.number, why)
                 self.forge.edit_pull(pull.number, state="closed")
-                closed = pairs({**fields, "state": "closed"})
+                closed = as_pairs({**fields, "state": "closed"})
                 client.call("pull_request_record", {**arguments, "fields": closed})
                 client.echo(f"closed pull request {_name(task)}  {pull.url}")
             case Step.ASK:
@@ -189,7 +188,7 @@ class Watcher:
             return None
         fields |= {"waits": action.message, "needs_person": action.needs_person}
         if action.message and not fields.items() <= record.items():
-            client.call("pull_request_record", {"node": task["id"], "fields": pairs(fields)})
+            client.call("pull_request_record", {"node": task["id"], "fields": as_pairs(fields)})
             if action.needs_person and action.message != record["waits"]:
                 client.echo(f"waiting {task['short']}  {pull.url} {action.message}")
         return action
@@ -246,7 +245,7 @@ class Watcher:
         arguments = {
             "node": task["id"],
             "commit": task["commit"],
-            "fields": pairs(fields),
+            "fields": as_pairs(fields),
             "feedback": text.parts(items, pull.url),
             "reviewers": sorted({review.author for review in action.reviews}),
             "cause": action.cause,

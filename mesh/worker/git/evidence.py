@@ -10,7 +10,7 @@ from typing import Final
 
 from mesh.core.errors import MeshError
 from mesh.worker.git.repository import Repository
-from mesh.worker.protocols import Call, Client
+from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.shell import ShellResult, mask
 
 #: A longer patch is cut off at the end of a line.
@@ -67,7 +67,7 @@ def _uploads(
 ) -> tuple[Call, ...]:
     """Return the call that attaches *text*, or attach it now if it is too long for that."""
     role, content = "patch" if name.endswith(".patch") else "check", text.encode()
-    pairs = [list(pair) for pair in meta.items()]
+    pairs = as_pairs(meta)
     file = {"node": task, "name": name, "role": role, "media_type": "text/plain", "meta": pairs}
     if len(content) <= _UPLOAD_BYTES_MAX:
         return (Call("file_upload", {**file, "content": base64.b64encode(content).decode()}),)
