@@ -46,8 +46,7 @@ def start_worker(worker: Worker) -> None:
             partial(
                 preflight.check_worker, workspace.repository, workspace.remote, connection, note
             ),
-            note,
-            connection.stopping,
+            connection,
             is_patient=not worker.until_empty,
         )
     _stay_awake(connection, worker.task_filter, worker.landing.lander if worker.landing else None)

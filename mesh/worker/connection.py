@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -16,6 +15,7 @@ from mesh.core.sessions import Process
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home
 from mesh.worker import legacy_node
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.results import Caller
 
 _T = TypeVar("_T")
@@ -52,6 +52,7 @@ class Connection:
     #: Prints a message on standard error, once.
     note: Callable[[str], None]
     kept: client.KeptConnections = field(factory=client.KeptConnections, kw_only=True)
+    clock: Clock = field(default=SYSTEM, kw_only=True)
 
     @property
     def call(self) -> Caller:
@@ -73,16 +74,16 @@ class Connection:
 
         Once *until* returns true, the last error is raised instead.
         """
-        pause_s, notice_at_s = _RETRY_S_MIN, time.monotonic() + _NOTICE_S
+        pause_s, notice_at_s = _RETRY_S_MIN, self.clock.now() + _NOTICE_S
         while True:
             try:
                 return action()
             except MeshError as error:
                 if not is_transient(error) or until():
                     raise
-                if time.monotonic() > notice_at_s and pause_s >= _RETRY_S_MAX:
+                if self.clock.now() > notice_at_s and pause_s >= _RETRY_S_MAX:
                     self.note(f"waiting for the node: {error.message}")
-            time.sleep(pause_s)
+            self.clock.sleep(pause_s)
             pause_s = min(2 * pause_s, _RETRY_S_MAX)
 
     def _call_once(

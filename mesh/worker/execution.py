@@ -11,7 +11,6 @@ import os
 import re
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from queue import SimpleQueue
@@ -95,19 +94,23 @@ class Execution:
     assignment: Assignment
     #: Whether the command was started.
     has_run: bool = False
-    _attempt: Attempt = field(factory=lambda: Attempt(time.monotonic()))
+    _attempt: Attempt = field(init=False)
     _masker: Masker = field(factory=lambda: Masker(os.environ))
     #: Events from the helper threads.
     _events: SimpleQueue[Event] = field(factory=SimpleQueue)
-    _ended: threading.Event = field(factory=threading.Event)
+    _ended: threading.Event = field(init=False)
     _cell: Cell = field(factory=Cell)
     _progress: dict[str, Any] | None = None
     _progress_sent: dict[str, Any] | None = None
 
+    def __attrs_post_init__(self) -> None:
+        clock = self.connection.clock
+        self._attempt, self._ended = Attempt(clock.now()), clock.event()
+
     def run(self) -> Report:
         """Run the task's command and return its outcome; any exception becomes a failure report."""
         checkout = None
-        threading.Thread(target=self._watch, daemon=True).start()
+        self.connection.clock.start(self._watch)
         try:
             checkout = self.toolkit.workspace.prepare(self.assignment)
             self._supervise(self.toolkit.driver.start(self.assignment, checkout), checkout)
@@ -159,7 +162,7 @@ class Execution:
                 return Report(Outcome.TASK_FAILED, f"{type(error).__name__}: {error}")
 
     def _handle(self, event: Event) -> None:
-        self._attempt.handle(event, time.monotonic())
+        self._attempt.handle(event, self.connection.clock.now())
 
     def _take_events(self) -> None:
         while not self._events.empty():
@@ -226,8 +229,7 @@ class Execution:
 
     @contextmanager
     def _checkpointing(self, checkout: Checkout) -> Iterator[None]:
-        checkpoints = threading.Thread(target=self._make_checkpoints, args=(checkout,), daemon=True)
-        checkpoints.start()
+        checkpoints = self.connection.clock.start(lambda: self._make_checkpoints(checkout))
         try:
             yield
         finally:
@@ -295,7 +297,7 @@ class Execution:
     def _watch(self) -> None:
         if self._ended.wait(STATUS_S):
             return
-        threading.Thread(target=self._report_progress, daemon=True).start()
+        self.connection.clock.start(self._report_progress)
         task, attempt = self.assignment.task["id"], self.assignment.attempt
         arguments = {"node": task, "attempt": attempt, "seconds": _WATCH_S}
         can_stream = True

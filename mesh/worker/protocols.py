@@ -28,6 +28,7 @@ from attrs import field, frozen
 if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
     from mesh.features.landing.changes import StartingPoint
+    from mesh.worker.clock import Clock
     from mesh.worker.results import Caller
 
 Stream = Literal["stdout", "stderr"]
@@ -120,6 +121,9 @@ class Client(Protocol):
     @property
     def session(self) -> str:
         """The session under which this worker thread claims tasks."""
+
+    @property
+    def clock(self) -> Clock: ...
 
     @property
     def call(self) -> Caller:

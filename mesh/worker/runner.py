@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import threading
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
@@ -27,6 +26,7 @@ from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop
 from mesh.worker.breaker import Breaker
+from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
 from mesh.worker.git.landing_job import LandingJob
@@ -87,14 +87,22 @@ class Worker:
     counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
     _folder: Path = field(factory=Path.cwd)
     #: Set when no further task is to be started.
-    _closing: threading.Event = field(factory=threading.Event)
+    _closing: threading.Event = field(init=False)
     #: Guards the breaker, the counts, `_busy` and `_skipped`.
     _lock: threading.Lock = field(factory=threading.Lock)
     _busy: set[str] = field(factory=set)
     #: Tasks that this worker passes over, each until a monotonic time.
     _skipped: dict[str, float] = field(factory=dict)
-    _landing_lock: threading.Lock = field(factory=threading.Lock)
-    _attempt_ended: threading.Event = field(factory=threading.Event)
+    _landing_lock: threading.Lock = field(init=False)
+    _attempt_ended: threading.Event = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._closing, self._attempt_ended = self._clock.event(), self._clock.event()
+        self._landing_lock = self._clock.lock()
+
+    @property
+    def _clock(self) -> Clock:
+        return self.connection.clock
 
     def job_connections(self, jobs: int) -> list[Connection]:
         names = (job_session(n, self.connection.process, self.name) for n in range(1, jobs + 1))
@@ -133,9 +141,7 @@ class Worker:
                     LocalError(f"internal error in a job: {error!r}", hint="please report it")
                 )
 
-        thread = threading.Thread(target=run, daemon=True)
-        thread.start()
-        return thread
+        return self._clock.start(run)
 
     def _fail(self, error: MeshError) -> None:
         """End the worker with *error*, once the running attempts have finished."""
@@ -166,10 +172,10 @@ class Worker:
 
     def _shut_down(self, threads: list[threading.Thread]) -> None:
         """Wait for the running tasks to end; abandon idle threads if the node does not respond."""
-        deadline_s = time.monotonic() + _SHUTDOWN_S_MAX
+        deadline_s = self._clock.now() + _SHUTDOWN_S_MAX
         for thread in threads:
-            while thread.is_alive() and (self._busy or time.monotonic() < deadline_s):
-                if time.monotonic() < deadline_s:
+            while thread.is_alive() and (self._busy or self._clock.now() < deadline_s):
+                if self._clock.now() < deadline_s:
                     self._cancel_claim_waits()
                 thread.join(_TICK_S)
         while not self._landing_lock.acquire(timeout=_SHUTDOWN_S_MAX):
@@ -196,7 +202,7 @@ class Worker:
             with self._lock:
                 # The same claim comes back if the node has refused to end it.
                 is_new = held["token"] != last_token
-                may_start = is_new and self.breaker.admits(job.session, time.time())
+                may_start = is_new and self.breaker.admits(job.session, self._clock.wall())
                 self._busy.add(job.session)
             assignment = Assignment(task, held["attempt"], job, claim.get("start"))
             try:
@@ -224,7 +230,7 @@ class Worker:
         with self._lock:
             if self._is_stopping() or self.breaker.cause is not None:
                 return {}
-            wanted = {**self.task_filter, "skip": self._passed_over(time.monotonic())}
+            wanted = {**self.task_filter, "skip": self._passed_over(self._clock.now())}
         begin = self.toolkit.workspace.begin_arguments
         return {"next": as_pairs(wanted), "begin": as_pairs(begin)}
 
@@ -238,9 +244,9 @@ class Worker:
 
         Returns the result of the `worker_claim` operation, whose `task` may be None.
         """
-        now_s = time.monotonic()
+        now_s = self._clock.now()
         with self._lock:
-            is_admitted = self.breaker.admits(job.session, time.time())
+            is_admitted = self.breaker.admits(job.session, self._clock.wall())
             suspects = list(self.breaker.suspects) if self.breaker.cause else []
             skipped = self._passed_over(now_s)
             wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
@@ -277,17 +283,21 @@ class Worker:
         self, job: Connection, assignment: Assignment, claim: WorkerClaim
     ) -> WorkerClaim | None:
         """Run a task and report its outcome; return the next claim, if one came with that."""
-        task, began_s = assignment.task, time.monotonic()
+        task, began_s = assignment.task, self._clock.now()
         execution = Execution(self.toolkit, job, assignment)
         report = execution.run()
         with self._lock:
             was_open = self.breaker.cause is not None
             report = self.breaker.record(
-                job.session, task["id"], report, releases=claim["releases"], now_s=time.time()
+                job.session,
+                task["id"],
+                report,
+                releases=claim["releases"],
+                now_s=self._clock.wall(),
             )
             is_open = self.breaker.cause is not None
             if report.skip_s:
-                self._skipped[task["id"]] = time.monotonic() + report.skip_s
+                self._skipped[task["id"]] = self._clock.now() + report.skip_s
         if report.fault is not None and self.until_empty:
             reason, remedy = _last_line(report.text), _REMEDIES[report.fault]
             record_stop(self.connection.home.path, reason, remedy)
@@ -318,7 +328,7 @@ class Worker:
         label = "✓ done" if name == "done" else name
         # `mesh show` and `mesh report` prefer the running time that was recorded, too.
         usages = (call.arguments for call in report.records if call.operation == "usage_record")
-        seconds = next((usage["seconds"] for usage in usages), time.monotonic() - began_s)
+        seconds = next((usage["seconds"] for usage in usages), self._clock.now() - began_s)
         reason = _last_line(report.remark if report.outcome is Outcome.DONE else report.text)[:80]
         line = (
             f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"

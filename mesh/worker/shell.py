@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import shlex
 import threading
-import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -15,6 +14,7 @@ from attrs import field, frozen
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
 from mesh.worker import confinement
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.plain import Tail
 from mesh.worker.process import REDIRECTING, SupervisedProcess
 from mesh.worker.protocols import Stream
@@ -54,6 +54,7 @@ class Shell:
 
     timeout_s: float = TIMEOUT_S
     stopping: threading.Event = field(factory=threading.Event)
+    clock: Clock = SYSTEM
     _watchdog: Watchdog = field(factory=Watchdog)
 
     def run(
@@ -109,10 +110,10 @@ class Shell:
         return ShellResult(command, code and cell.exit_code(code), mask(output.text()))
 
     def _wait(self, process: SupervisedProcess, marker: str) -> int | None:
-        deadline_s, has_exited = time.monotonic() + self.timeout_s, False
+        deadline_s, has_exited = self.clock.now() + self.timeout_s, False
         try:
             self._watchdog.guard(marker, process.leader)
-            while not (has_exited or self.stopping.is_set()) and time.monotonic() < deadline_s:
+            while not (has_exited or self.stopping.is_set()) and self.clock.now() < deadline_s:
                 has_exited = process.wait()
         finally:
             code = process.terminate()

@@ -58,7 +58,14 @@ class AgentDriver:
             self.stall_s,
         )
         attempt = {"node": assignment.task["id"], "attempt": assignment.attempt}
-        return AgentRun(command, self.profile, attempt, Transcript(model=model), job)
+        return AgentRun(
+            command,
+            self.profile,
+            attempt,
+            Transcript(model=model),
+            job,
+            assignment.client.clock.now,
+        )
 
     def _job(self, assignment: Assignment, checkout: Checkout) -> Job:
         if isinstance(checkout, ReadingCheckout):

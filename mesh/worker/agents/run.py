@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -13,6 +12,7 @@ from attrs import define, evolve, field
 
 from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
+from mesh.worker.clock import SYSTEM
 from mesh.worker.plain import LATER, REASON_CHARACTERS_MAX, OutputEnds
 from mesh.worker.protocols import Abort, Call, Command, Fault, Outcome, Report, Stream
 
@@ -63,7 +63,7 @@ class AgentRun:
     attempt: Mapping[str, Any]
     transcript: Transcript = field(factory=Transcript)
     job: Job = field(factory=Work)
-    clock: Callable[[], float] = time.monotonic
+    clock: Callable[[], float] = SYSTEM.now
     _stdout: _Lines = field(factory=_Lines, init=False)
     _stderr: _Lines = field(factory=_Lines, init=False)
     #: The end of whatever was not an event.

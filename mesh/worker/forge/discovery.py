@@ -13,6 +13,7 @@ from urllib.parse import unquote, urlsplit
 from attrs import frozen
 
 from mesh.core.errors import UsageError
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.gitea import Gitea
 from mesh.worker.forge.github import GitHub
 from mesh.worker.forge.http import Http
@@ -86,7 +87,7 @@ def find_tokens(location: Location, environment: Mapping[str, str]) -> dict[str,
     return tokens
 
 
-def connect(location: Location, tokens: Mapping[str, str]) -> Forge:
+def connect(location: Location, tokens: Mapping[str, str], clock: Clock = SYSTEM) -> Forge:
     """Ask the server what it is, without a token; return its adapter with that kind's token."""
 
     def token(names: tuple[str, ...], kind: str) -> str:
@@ -99,16 +100,16 @@ def connect(location: Location, tokens: Mapping[str, str]) -> Forge:
 
     site, slug = location.site, location.slug
     if location.is_hosted_by_github:
-        return GitHub.at(f"https://api.{location.host}", slug, token(_GITHUB, "GitHub"))
+        return GitHub.at(f"https://api.{location.host}", slug, token(_GITHUB, "GitHub"), clock)
     answer = Http(site).exchange("GET", "/api/v1/version")
     if "X-GitHub-Request-Id" not in answer.headers:
         is_json = answer.headers.get_content_type() == "application/json"
         if is_json and answer.status in {200, 401, 403}:
-            return Gitea.at(f"{site}/api/v1", slug, token(_GITEA, "Gitea or Forgejo"))
+            return Gitea.at(f"{site}/api/v1", slug, token(_GITEA, "Gitea or Forgejo"), clock)
         if answer.status < 500 and answer.status != 429:
             answer = Http(site).exchange("GET", "/api/v3/meta")
     if "X-GitHub-Request-Id" in answer.headers:
-        return GitHub.at(f"{site}/api/v3", slug, token(_ENTERPRISE, "GitHub Enterprise"))
+        return GitHub.at(f"{site}/api/v3", slug, token(_ENTERPRISE, "GitHub Enterprise"), clock)
     if answer.status >= 500 or answer.status == 429:
         raise ForgeDown(f"{location.host} answered with {answer.status}", hint="it is tried again")
     raise ForgeRefused(

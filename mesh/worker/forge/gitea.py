@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from attrs import evolve, frozen
 
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.http import Http
 from mesh.worker.forge.protocol import (
     ForgeRefused,
@@ -35,9 +36,9 @@ class Gitea(Rest):
     newest_first: ClassVar = {"sort": "recentupdate"}
 
     @classmethod
-    def at(cls, api: str, slug: str, token: str) -> Gitea:
+    def at(cls, api: str, slug: str, token: str, clock: Clock = SYSTEM) -> Gitea:
         headers = {"Authorization": f"token {token}"}
-        return cls(Http(api, headers, has_all_links=False), slug, "limit")
+        return cls(Http(api, headers, clock=clock, has_all_links=False), slug, "limit")
 
     def can_write(self, user: str) -> bool:
         # Only an administrator of the repository may ask for another user's permission.

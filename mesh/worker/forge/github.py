@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from attrs import frozen
 
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.http import Http
 from mesh.worker.forge.protocol import (
     ForgeRefused,
@@ -47,13 +48,13 @@ class GitHub(Rest):
     newest_first: ClassVar = {"sort": "updated", "direction": "desc"}
 
     @classmethod
-    def at(cls, api: str, slug: str, token: str) -> GitHub:
+    def at(cls, api: str, slug: str, token: str, clock: Clock = SYSTEM) -> GitHub:
         headers = {
             "Authorization": f"Bearer {token}",
             "Accept": "application/vnd.github+json",
             "X-GitHub-Api-Version": "2022-11-28",
         }
-        return cls(Http(api, headers, WRITE_GAP_S), slug, "per_page")
+        return cls(Http(api, headers, WRITE_GAP_S, clock), slug, "per_page")
 
     def find_pull(self, branch: str, base: str) -> PullRequest | None:  # noqa: ARG002
         owner = self.http.get(self.path(), lambda repository: login(repository["owner"]))
@@ -93,7 +94,7 @@ class GitHub(Rest):
             for _ in range(_MERGE_POLLS_MAX):
                 if status != "pending":
                     break
-                self.http.sleep(self.http.write_gap_s)
+                self.http.clock.sleep(self.http.write_gap_s)
                 status, message, _ = self.http.get(f"{path}-async/{uuid}", parse)
             return MergeRefusal(message) if status == "failed" else None
         return None

@@ -19,6 +19,7 @@ from urllib.request import HTTPErrorProcessor, Request, build_opener
 from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.protocol import ForgeDown, ForgeRefused, RateLimited, TokenRefused
 
 _T = TypeVar("_T")
@@ -84,14 +85,16 @@ class Http:
     root: str
     headers: Mapping[str, str] = field(factory=dict, repr=False)
     write_gap_s: float = 0.0
-    clock: Callable[[], float] = time.monotonic
-    sleep: Callable[[float], object] = time.sleep
+    clock: Clock = SYSTEM
     has_all_links: bool = True
     _cache: dict[str, Answer] = field(factory=dict, repr=False)
     _writes: deque[float] = field(factory=lambda: deque(maxlen=WRITES_PER_HOUR_MAX))
     _resume_at_s: float = 0.0
     _pause_s: float = 0.0
-    _lock: threading.Lock = field(factory=threading.Lock)
+    _lock: threading.Lock = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._lock = self.clock.lock()
 
     @property
     def host(self) -> str:
@@ -168,15 +171,15 @@ class Http:
         resume_at_s = self._resume_at_s
         if is_write and len(self._writes) == WRITES_PER_HOUR_MAX:
             resume_at_s = max(resume_at_s, self._writes[0] + _HOUR_S)
-        if self.clock() < resume_at_s:
+        if self.clock.now() < resume_at_s:
             raise self._rate_limited(resume_at_s)
         if is_write and self.write_gap_s:
             if self._writes:
-                self.sleep(max(0.0, self._writes[-1] + self.write_gap_s - self.clock()))
-            self._writes.append(self.clock())
+                self.clock.sleep(max(0.0, self._writes[-1] + self.write_gap_s - self.clock.now()))
+            self._writes.append(self.clock.now())
 
     def _rate_limited(self, resume_at_s: float) -> RateLimited:
-        at = time.gmtime(time.time() + resume_at_s - self.clock() + 59)
+        at = time.gmtime(self.clock.wall() + resume_at_s - self.clock.now() + 59)
         return RateLimited(
             f"the rate limit of {self.host} is reached",
             hint=f"requests resume by {time.strftime('%H:%M', at)} UTC",
@@ -189,10 +192,10 @@ class Http:
         message = f"{self.host} answered {request} with {status}{reason and ': '}{reason}"
         if status == 429 or (status == 403 and (asked_s or _RATE_LIMIT.search(reason))):
             self._pause_s = min(2 * self._pause_s or PAUSE_S, _HOUR_S)
-            self._resume_at_s = self.clock() + (asked_s or self._pause_s)
+            self._resume_at_s = self.clock.now() + (asked_s or self._pause_s)
             return self._rate_limited(self._resume_at_s)
         if status >= 500 or status == 408:
-            self._resume_at_s = self.clock() + (asked_s or 0.0)
+            self._resume_at_s = self.clock.now() + (asked_s or 0.0)
             return ForgeDown(message, hint="it is tried again")
         if status == 401:
             return TokenRefused(message, hint="restart the command with a valid token")

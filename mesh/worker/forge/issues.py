@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
@@ -135,7 +134,7 @@ class Issues:
         if status := status or (task and _status(task)):
             set_status(self.forge, issue.number, status, task)
         # A second change within the same second would not show in the time.
-        if abs(time.time() - issue.updated_s) > 2 * _SLACK_S and (task or not named):
+        if abs(client.clock.wall() - issue.updated_s) > 2 * _SLACK_S and (task or not named):
             self._settled[issue.number] = subject
 
     def _find(self, client: Client, named: str | None, issue: Issue) -> ForgeTask | None:

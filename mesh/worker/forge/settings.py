@@ -56,7 +56,9 @@ class ForgeSettings:
             lander.check,
             lander.jobs,
             server=server,
-            connect=cache(partial(connect, location, tokens)) if tokens else None,
+            connect=cache(partial(connect, location, tokens, lander.shell.clock))
+            if tokens
+            else None,
             poll_s=self.poll_s,
             merges=self.merge,
             label=self.label and self.label.lower(),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import cache
@@ -48,13 +47,13 @@ class _Backoff:
     #: What the last time gave.
     wait: Wait | None = None
 
-    def is_due(self, subject: object) -> bool:
-        return subject != self.subject or time.monotonic() >= self.at_s
+    def is_due(self, subject: object, now_s: float) -> bool:
+        return subject != self.subject or now_s >= self.at_s
 
-    def restart(self, subject: object, poll_s: float, polls_max: int) -> None:
+    def restart(self, subject: object, poll_s: float, polls_max: int, now_s: float) -> None:
         self.polls = min(2 * self.polls, polls_max) if subject == self.subject else 1
         # Half a poll early, since only the start of a poll is compared with this.
-        self.subject, self.at_s = subject, time.monotonic() + (self.polls - 0.5) * poll_s
+        self.subject, self.at_s = subject, now_s + (self.polls - 0.5) * poll_s
 
 
 @define
@@ -96,14 +95,19 @@ class Watcher:
         number = pull.number if pull else record and record["number"]
         state = task["stage"], task["is_claimed"], task["is_proposed"], task["commit"]
         subject = (*state, pull and (pull.head, pull.updated_s))
-        if not number or not visit.is_due(subject):
+        if not number or not visit.is_due(subject, client.clock.now()):
             return
         visit.wait = None
         pull = self.forge.pull(number)
         if pull.branch == branch:
             visit.wait = self._act(client, task, pull)
         is_passing = visit.wait is not None and visit.wait.is_passing
-        visit.restart(subject, self.poll_s, PASSING_POLLS_MAX if is_passing else IDLE_POLLS_MAX)
+        visit.restart(
+            subject,
+            self.poll_s,
+            PASSING_POLLS_MAX if is_passing else IDLE_POLLS_MAX,
+            client.clock.now(),
+        )
 
     def _act(self, client: Client, task: ForgeTask, pull: PullRequest) -> Wait | None:
         record = task["pull_request"]
@@ -194,7 +198,7 @@ class Watcher:
         return action
 
     def _observe(self, client: Client, task: ForgeTask, pull: PullRequest) -> Observation:
-        record, now_s, forge = task["pull_request"], time.time(), self.forge
+        record, now_s, forge = task["pull_request"], client.clock.wall(), self.forge
         assert record is not None
         age_s = abs(now_s - record["head_at_ms"] / 1_000) if record["head"] == pull.head else 0
         seen = Observation(
@@ -281,7 +285,7 @@ class Watcher:
     def _merge(self, client: Client, task: ForgeTask, seen: Observation) -> Wait:
         pull, last = seen.pull, self._requests.setdefault(task["id"], _Backoff())
         subject = pull.head, pull.is_behind, pull.may_conflict, len(seen.reviews), len(seen.jobs)
-        if last.wait is not None and not last.is_due(subject):
+        if last.wait is not None and not last.is_due(subject, client.clock.now()):
             return last.wait
         # The claim applies what stops a delivery: a pause, a new gate, a revocation.
         client.call("landing_sync", {})
@@ -296,7 +300,7 @@ class Watcher:
         finally:
             with suppress(MeshError):
                 client.call("landing_release", {"node": task["id"]})
-        last.restart(subject, self.poll_s, MERGE_POLLS_MAX)
+        last.restart(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
         is_recent = last.polls < MERGE_POLLS_MAX
         last.wait = Wait("is being merged", needs_person=not is_recent, is_passing=is_recent)
         if refusal is not None and not refusal.is_behind:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -131,7 +130,7 @@ class Writer(Lander):
 
     def poll(self, client: Client) -> None:
         """Read the forge and act, unless the last poll was too recent."""
-        if time.monotonic() < self._poll_at_s:
+        if client.clock.now() < self._poll_at_s:
             return
         self._earlier_errors, self._errors, self._proposed = self._errors, {}, 0
         try:
@@ -146,7 +145,7 @@ class Writer(Lander):
                     self._poll_issues(client)
         finally:
             self.failure, self.take_over = next(iter(self._errors.values()), None), False
-            self._poll_at_s = time.monotonic() + self.poll_s
+            self._poll_at_s = client.clock.now() + self.poll_s
 
     def _find_merged(self, client: Client) -> None:
         """Note which of this clone's deliveries are merged, so that their branches can go."""

@@ -52,10 +52,13 @@ class GitCheckout:
     briefing: str
     conflicts: list[str]
     resources: ExitStack = field(factory=ExitStack)
-    _mutex: threading.Lock = field(factory=threading.Lock)
+    _mutex: threading.Lock = field(init=False)
     _is_finished: bool = False
     _checkpoints: Checkpoints = field(factory=Checkpoints)
     _reported: str = ""
+
+    def __attrs_post_init__(self) -> None:
+        self._mutex = self.assignment.client.clock.lock()
 
     @property
     def folder(self) -> Path:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Final
 
 from attrs import define
@@ -32,7 +31,7 @@ class Checkpoints:
         self, remote: Remote, client: Client, task: str, branch: TaskBranch, base: str
     ) -> str | None:
         """Publish a snapshot of the worktree if one is due, and return it."""
-        began_s = time.monotonic()
+        began_s = client.clock.now()
         if began_s < self._due_s:
             return None
         commit = branch.snapshot()
@@ -44,6 +43,6 @@ class Checkpoints:
         finally:
             if remote.via != VIA_MESH:
                 self._pause_s = min(PAUSE_S_MAX, max(PAUSE_S, 2 * self._pause_s))
-            self._due_s = began_s + max(self._pause_s, COST_FACTOR * (time.monotonic() - began_s))
+            self._due_s = began_s + max(self._pause_s, COST_FACTOR * (client.clock.now() - began_s))
         self._saved = state
         return commit

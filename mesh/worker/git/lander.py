@@ -7,11 +7,11 @@ turn first looks for the task's trailer there. `mesh.worker.queue` has the decis
 
 from __future__ import annotations
 
-import time
 from collections import Counter
 from collections.abc import Callable, Collection
-from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import suppress
+from concurrent.futures import Future
+from contextlib import closing, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
@@ -23,6 +23,7 @@ from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.target import LanderPaused, TargetBranch, TargetFails, TargetJudge, command_of
 from mesh.worker.git.trailers import find_landing
 from mesh.worker.git.turn_runner import NotPublished, PrerequisitePending, TurnRunner
+from mesh.worker.pool import Pool
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import LANDER_PAUSED, TARGET_FAILING, Blame, Entry, Trouble
 from mesh.worker.shell import Shell, mask
@@ -99,8 +100,8 @@ class Lander:
         *upkeep* is called between turns and during long ones. Nothing is done while another process
         lands in this clone.
         """
-        if time.monotonic() >= self._stopped_at_s:
-            self._stopped_at_s = time.monotonic() + STOPPED_S
+        if self.shell.clock.now() >= self._stopped_at_s:
+            self._stopped_at_s = self.shell.clock.now() + STOPPED_S
             with suppress(MeshError):
                 self._accept_stopped(client)
         queue, recheck = self.queue(client), self._due_recheck(client)
@@ -108,7 +109,7 @@ class Lander:
             with suppress(Busy), self.repository.lock("landing", wait=False):
                 mergers = [self.open_merger(job) for job in range(self.jobs)]
                 try:
-                    with ThreadPoolExecutor(self.jobs) as pool:
+                    with closing(Pool(self.shell.clock)) as pool:
                         self._dispatch(client, pool, mergers[::-1], recheck, upkeep)
                 finally:
                     for merger in mergers:
@@ -140,7 +141,7 @@ class Lander:
     def _dispatch(
         self,
         client: Client,
-        pool: ThreadPoolExecutor,
+        pool: Pool,
         idle: list[Merger],
         recheck: str | None,
         upkeep: Callable[[], object],
@@ -150,20 +151,21 @@ class Lander:
         while True:
             if recheck is not None and not active:
                 judge = TargetJudge(self.target, idle.pop(), client)
-                active[_RECHECK] = pool.submit(self._recheck, judge, recheck), judge.merger
+                active[_RECHECK] = pool.submit(partial(self._recheck, judge, recheck)), judge.merger
                 recheck = None
             queue = self.queue(client) if idle and _RECHECK not in active else []
             # One at a time, so that each turn finds the claims of those ahead of it.
             is_claiming = any(d["id"] in active and d["lander"] is None for d in queue)
             if not is_claiming and (delivery := self._next(queue, active, tried)) is not None:
                 judge = TargetJudge(self.target, idle.pop(), client)
-                active[delivery["id"]] = pool.submit(self._try, judge, delivery), judge.merger
+                future = pool.submit(partial(self._try, judge, delivery))
+                active[delivery["id"]] = future, judge.merger
                 tried.add(delivery["id"])
                 is_claiming = True
             if not active:
                 return
             timeout_s = POLL_S / 10 if is_claiming and idle else POLL_S
-            wait([future for future, _ in active.values()], timeout_s, FIRST_COMPLETED)
+            pool.wait(timeout_s)
             for task in [task for task, (future, _) in active.items() if future.done()]:
                 future, merger = active.pop(task)
                 idle.append(merger)
@@ -178,7 +180,7 @@ class Lander:
             return None
         with self.target.lock:
             entries = list(map(_entry, queue))
-            entry = self.target.schedule.next(entries, active, tried, time.monotonic())
+            entry = self.target.schedule.next(entries, active, tried, self.shell.clock.now())
         return None if entry is None else queue[entries.index(entry)]
 
     def _take_turn(self, judge: TargetJudge, delivery: QueuedDelivery) -> str:
@@ -204,7 +206,7 @@ class Lander:
     def _block(self, client: Client, delivery: QueuedDelivery, error: MeshError) -> None:
         task, code = delivery["id"], _CODES.get(type(error), error.code)
         with self.target.lock:
-            now_s, is_lasting = time.monotonic(), not error.retryable
+            now_s, is_lasting = self.shell.clock.now(), not error.retryable
             self.target.schedule.block(_entry(delivery), code, now_s, is_lasting=is_lasting)
             last, self.obstacles[task] = self.obstacles.get(task), error
         is_new = last is None or (type(last), last.code) != (type(error), error.code)
@@ -226,7 +228,7 @@ class Lander:
 
     def _due_recheck(self, client: Client) -> str | None:
         """Return the target's tip, if the target has failed and is to be checked again."""
-        schedule, now_s = self.target.schedule, time.monotonic()
+        schedule, now_s = self.target.schedule, self.shell.clock.now()
         if self.check is None or (self._watch_at_s or 0) > now_s:
             return None
         if self._watch_at_s is None:

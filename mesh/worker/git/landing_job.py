@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -48,7 +47,7 @@ class LandingJob:
     def is_expecting(self, client: Client) -> bool:
         """Return whether a delivery is still expected to land, here or on another machine."""
         queue = self.lander.queue(client)
-        now_s, waiting = time.monotonic(), [delivery["id"] for delivery in queue]
+        now_s, waiting = client.clock.now(), [delivery["id"] for delivery in queue]
         is_moving = any(delivery["lander"] for delivery in queue)
         if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S

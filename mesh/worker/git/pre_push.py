@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import threading
 from collections import deque
 from contextlib import ExitStack
 from pathlib import Path
@@ -65,7 +64,7 @@ class PrePush:
         shell, is_stopping = self.shell, worktree is None and self.shell.stopping.is_set()
         if is_stopping:
             # The work of an interrupted attempt should still reach the next worker.
-            shell = evolve(shell, timeout_s=SHUTDOWN_S_MAX, stopping=threading.Event())
+            shell = evolve(shell, timeout_s=SHUTDOWN_S_MAX, stopping=shell.clock.event())
         with ExitStack() as resources:
             result = None
             if worktree is None:

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import threading
-import time
 from collections.abc import Callable
 from typing import Final
 
 from mesh.core.errors import Precondition, Unavailable
+from mesh.worker.connection import Connection
 from mesh.worker.git.bundles import BundleRemote, uses_lfs
 from mesh.worker.git.remote import NoLander, Remote
 from mesh.worker.git.repository import SIGNING_S_MAX, Repository
@@ -49,16 +48,15 @@ def check_worker(repository: Repository, remote: Remote | None, client: Client, 
         note(f"starting offline: {error.message}")
 
 
-def wait_for_lander(
-    check: Callable[[], None], note: Note, stopping: threading.Event, *, is_patient: bool
-) -> None:
+def wait_for_lander(check: Callable[[], None], connection: Connection, *, is_patient: bool) -> None:
     """Repeat *check* while it raises `NoLander`: for `LANDER_WAIT_S`, or until stopped."""
-    deadline_s, is_noted = time.monotonic() + LANDER_WAIT_S, False
+    note, stopping = connection.note, connection.stopping
+    deadline_s, is_noted = connection.clock.now() + LANDER_WAIT_S, False
     while not stopping.is_set():
         try:
             return check()
         except NoLander as error:
-            if not is_patient and time.monotonic() >= deadline_s:
+            if not is_patient and connection.clock.now() >= deadline_s:
                 raise
             if not is_noted:
                 note(f"waiting: {error.message} — {error.hint}")

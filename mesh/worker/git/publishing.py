@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -62,7 +61,7 @@ class Publisher:
         for reference, commit in pending.items():
             branch = reference.removeprefix(folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            if time.monotonic() >= self._retries[commit].due_s:
+            if client.clock.now() >= self._retries[commit].due_s:
                 with suppress(MeshError), repository.lock(task, wait=False):
                     if self._settle(client, task, branch, commit):
                         repository.git("update-ref", "-d", reference, commit)
@@ -82,7 +81,7 @@ class Publisher:
         except MeshError as error:
             limit_s = OFFLINE_RETRY_S_MAX if error.retryable else RETRY_S_MAX
             retry.pause_s = min(limit_s, max(RETRY_S, 2 * retry.pause_s))
-            retry.due_s = time.monotonic() + retry.pause_s
+            retry.due_s = client.clock.now() + retry.pause_s
             return self._report(client, task, commit, stage, error)
         if retry.told is not None:
             with suppress(MeshError):

@@ -12,6 +12,7 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.errors import Precondition, Unavailable
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
@@ -43,9 +44,10 @@ class Repository:
     git: Git
     top: Path
     common: Path
+    clock: Clock = SYSTEM
 
     @classmethod
-    def open(cls, folder: Path) -> Repository:
+    def open(cls, folder: Path, clock: Clock = SYSTEM) -> Repository:
         """Find the repository that contains *folder*. Raises Precondition if there is none."""
         found = Git(folder).run(
             "rev-parse", "--path-format=absolute", "--show-toplevel", "--git-common-dir"
@@ -59,9 +61,8 @@ class Repository:
             )
         top, common = map(Path, found.output.splitlines())
         git = Git(top)
-        return cls(
-            git if git.succeeds("var", "GIT_AUTHOR_IDENT") else Git(top, _IDENTITY), top, common
-        )
+        has_identity = git.succeeds("var", "GIT_AUTHOR_IDENT")
+        return cls(git if has_identity else Git(top, _IDENTITY), top, common, clock)
 
     @property
     def state(self) -> Path:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from contextlib import suppress
 from typing import Final
 
@@ -60,10 +59,10 @@ class RoleHolder:
                 ),
             )
         local = remote.repository.resolve(f"refs/heads/{remote.branch}")
-        is_due = time.monotonic() >= self._retry_at_s
+        is_due = client.clock.now() >= self._retry_at_s
         if is_due or self._synced != (local, role["segments"][-1]["commit"]):
             tip = remote.fetch(client)
-            self._synced, self._retry_at_s = (local, tip), time.monotonic() + RETRY_S
+            self._synced, self._retry_at_s = (local, tip), client.clock.now() + RETRY_S
             obstacle = self._sync_branch(client, local, tip)
             if obstacle is None:
                 self._retry_at_s = math.inf

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import shutil
-import time
 from collections.abc import Mapping
 from typing import Final
 
@@ -116,13 +115,13 @@ class ServerLink:
                 f"cannot exchange commits with {self.via}: {reason}",
                 hint="the work is kept and sent later",
             )
-        self._retry_at_s = time.monotonic() + pause_s
+        self._retry_at_s = self.repository.clock.now() + pause_s
         raise self._failure
 
     def _run(self, *arguments: str, stdin: str = "", timeout_s: float = NETWORK_S_MAX) -> Result:
         # Concurrent commands in one clone would fail on each other's remote-tracking references.
         with self.repository.lock("remote"):
-            began_s, failure = time.monotonic(), self._failure
+            began_s, failure = self.repository.clock.now(), self._failure
             if failure is not None and began_s < self._retry_at_s:
                 raise type(failure)(failure.message, hint=failure.hint)
             git = self.repository.git.using(**self.secrets)
@@ -131,5 +130,5 @@ class ServerLink:
             except Unavailable as error:
                 result = Result(128, "", error.message)
             if result.code == 128 and not failures.is_refusal(result):
-                self.require(result, time.monotonic() - began_s)
+                self.require(result, self.repository.clock.now() - began_s)
             return result

@@ -134,7 +134,7 @@ class GitSettings:
                 identity = Repository.open(folder).identity()
                 return SharedFolder(folder, task_filter={"repository": identity}), None
             return SharedFolder(folder), None
-        repository = Repository.open(folder)
+        repository = Repository.open(folder, shell.clock)
         workspace = GitWorkspace(
             repository, repository.identity(), shell, self.setup_in(repository)
         )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -97,7 +96,7 @@ class TargetJudge:
 
     def step(self, turn: steps.Turn, event: steps.Event) -> steps.Action:
         with self.target.lock:
-            return turn.handle(event, time.monotonic())
+            return turn.handle(event, self.client.clock.now())
 
     def record(self, tip: str, failure: ShellResult | None, waiting: str | None = None) -> None:
         """Record that *tip* has passed, or failed with *failure* while a task is *waiting*."""
@@ -116,7 +115,9 @@ class TargetJudge:
         }
         blame = self.client.call("landing_target_record", arguments)["blame"]
         with target.lock:
-            target.schedule.judge_target(tree, Blame(blame) if blame else None, time.monotonic())
+            target.schedule.judge_target(
+                tree, Blame(blame) if blame else None, self.client.clock.now()
+            )
 
 
 def _where() -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, assert_never
@@ -215,7 +214,7 @@ class TurnRunner:
 
     def _await(self, until_s: float) -> steps.Woken:
         known = [(other["id"], other["commit"]) for other in self._ahead]
-        while time.monotonic() < until_s:
+        while self._client.clock.now() < until_s:
             if [(other["id"], other["commit"]) for other in self._claimed_ahead()] != known:
                 break
             if self.judge.merger.shell.stopping.wait(AWAIT_POLL_S):

@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from mesh.worker.forge import http, watcher, writer
+from mesh.worker.clock import Clock
+from mesh.worker.forge import http
 from tests.mesh.worker.forge.front import Response
 
 pytestmark = pytest.mark.full
@@ -104,27 +105,25 @@ def test_unchanged_pull_requests_cost_almost_nothing(team, monkeypatch, count):
     team.site.page_size, worker = 100, team.worker(poll_s=30, label="mesh")
     for number in range(count):
         team.propose(worker, f"Add {number}", f"touch {number}")
-    counted, sent = watch_for_an_hour(team, team.worker(poll_s=30, label="mesh"), monkeypatch)
+    counted, sent = watch_for_an_hour(team, team.worker(poll_s=30, label="mesh"))
     print(f"{count} pull requests: {sent} requests, of which {counted} count")
     # A tenth of GitHub's limit is ten requests for each of 50 pull requests.
     assert counted <= 10 * count and sent <= 2 * 120 + 50 * count
 
 
-def watch_for_an_hour(team, worker, monkeypatch):
+def watch_for_an_hour(team, worker):
     """Return how many requests count against the limit, and how many were sent."""
 
-    class Clock:
+    class Later(Clock):
         passed_s = 60
 
-        def monotonic(self):
+        def now(self):
             return time.monotonic() + self.passed_s
 
-        def time(self):
+        def wall(self):
             return time.time() + self.passed_s
 
-    clock = Clock()
-    for module in (watcher, writer):
-        monkeypatch.setattr(module, "time", clock)
+    clock = worker.client.clock = Later()
     team.site.front.served.clear()
     for _ in range(120):
         worker.lander.poll(worker.client)

@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
+from mesh.worker.clock import Clock
 from mesh.worker.forge import http
 from mesh.worker.forge.discovery import Location, connect, find_tokens
 from mesh.worker.forge.protocol import ForgeDown, ForgeRefused, RateLimited, TokenRefused
@@ -15,11 +16,14 @@ from tests.mesh.worker.forge.front import Response, serving
 OK = Response.of(200, [1])
 
 
-class Script:
+class Script(Clock):
     """A server that gives prepared answers, and a client with a clock of its own."""
 
     def __init__(self):
         self.answers, self.now_s = [], 0.0
+
+    def now(self):
+        return self.now_s
 
     def sleep(self, seconds):
         self.now_s += seconds
@@ -33,7 +37,7 @@ def script():
     script = Script()
     with serving(lambda _: script.answers.pop(0) if script.answers else OK) as script.front:
         headers = {"Authorization": "token s3cret"}
-        script.client = http.Http(script.front.url, headers, 1, lambda: script.now_s, script.sleep)
+        script.client = http.Http(script.front.url, headers, 1, script)
         yield script
 
 

@@ -17,6 +17,7 @@ from attrs import define, field
 
 from mesh.node.node import open_node
 from mesh.operations.context import Context
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.lander import Lander
@@ -144,6 +145,7 @@ class Client:
     node: str
     session: str
     lines: list[str] = field(factory=list)
+    clock: Clock = SYSTEM
 
     def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
         sent = {name: value for name, value in arguments.items() if value is not None}

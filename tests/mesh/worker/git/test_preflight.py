@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import threading
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from mesh.core.errors import MeshError, Precondition
+from mesh.worker.clock import SYSTEM
 from mesh.worker.git import preflight, process
 from mesh.worker.git.remote import NoLander
 from mesh.worker.git.repository import Repository
@@ -69,7 +71,10 @@ def test_a_worker_waits_for_the_first_lander_instead_of_using_its_own_branch(
     monkeypatch.setattr(preflight, "LANDER_WAIT_S", 0)
     member, lander = (worker(name, branch="main", via="mesh") for name in ("one", "two"))
     sh(member.clone, "git remote remove origin; git commit -q --allow-empty -m private")
-    arguments = (lambda: check(member), lambda _: lander.take_role(), threading.Event())
+    connection = SimpleNamespace(
+        note=lambda _: lander.take_role(), stopping=threading.Event(), clock=SYSTEM
+    )
+    arguments = (lambda: check(member), connection)
     with pytest.raises(NoLander):
         preflight.wait_for_lander(*arguments, is_patient=False)
     preflight.wait_for_lander(*arguments, is_patient=True)

@@ -1,0 +1,43 @@
+"""Running functions side by side, in threads of the worker's clock."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from typing import TypeVar
+
+from mesh.worker.clock import Clock
+
+_T = TypeVar("_T")
+
+
+class Pool:
+    """Gives each function a thread. The caller limits their number."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock, self._has_ended = clock, clock.event()
+        self._threads: list[threading.Thread] = []
+
+    def submit(self, function: Callable[[], _T]) -> Future[_T]:
+        future = Future[_T]()
+
+        def run() -> None:
+            try:
+                future.set_result(function())
+            except Exception as error:  # noqa: BLE001 - the future raises it
+                future.set_exception(error)
+            self._has_ended.set()
+
+        self._threads = [*filter(lambda it: it.is_alive(), self._threads), self._clock.start(run)]
+        return future
+
+    def wait(self, timeout_s: float) -> None:
+        """Wait until a function has ended since the last call, or for *timeout_s*."""
+        self._has_ended.wait(timeout_s)
+        self._has_ended.clear()
+
+    def close(self) -> None:
+        """Wait for all functions."""
+        for thread in self._threads:
+            thread.join()
