@@ -11,8 +11,8 @@ from click.core import ParameterSource
 from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.connection import Connection
-from mesh.worker.git.lander import Lander
 from mesh.worker.git.remote import VIA_MESH
+from mesh.worker.landing.lander import Lander
 
 if TYPE_CHECKING:
     from mesh.worker.forge.settings import ForgeSettings

@@ -18,8 +18,8 @@ from mesh.core.errors import MeshError
 from mesh.worker.awake import kept_awake
 from mesh.worker.connection import Connection
 from mesh.worker.git import preflight
-from mesh.worker.git.lander import Lander
 from mesh.worker.git.workspace import GitWorkspace
+from mesh.worker.landing.lander import Lander
 from mesh.worker.runner import Worker
 
 _KEEP_AWAKE: Final = "mesh.keep_awake"

@@ -29,7 +29,7 @@ from mesh.worker.breaker import Breaker
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
-from mesh.worker.git.landing_job import LandingJob
+from mesh.worker.landing.job import LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.protocols import Assignment, Fault, Outcome, Report, as_pairs
 

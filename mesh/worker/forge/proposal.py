@@ -13,10 +13,10 @@ from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
-from mesh.worker.git.target import command_of
-from mesh.worker.git.turn_runner import TurnRunner
-from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.git.worktree import name_files
+from mesh.worker.landing.target import command_of
+from mesh.worker.landing.turn_runner import TurnRunner
+from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import as_pairs
 from mesh.worker.queue import turn as steps
 

@@ -12,8 +12,8 @@ from mesh.core.errors import UsageError
 from mesh.observe import masking
 from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location, connect, find_tokens
 from mesh.worker.forge.writer import Writer
-from mesh.worker.git.lander import Lander
 from mesh.worker.git.server import ServerRemote
+from mesh.worker.landing.lander import Lander
 
 
 def withhold_tokens() -> dict[str, str]:

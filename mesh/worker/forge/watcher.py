@@ -14,10 +14,10 @@ from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for
 from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
 from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, Review, State, Verdict
-from mesh.worker.git.merge import Merger
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
+from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client, as_pairs
 from mesh.worknode.stage import Stage
 

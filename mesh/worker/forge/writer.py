@@ -17,9 +17,9 @@ from mesh.worker.forge.proposal import Overtaken, Proposal
 from mesh.worker.forge.protocol import Forge
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.git.checkout import WORKED
-from mesh.worker.git.lander import Lander
 from mesh.worker.git.server import ServerRemote
-from mesh.worker.git.target import TargetJudge
+from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.target import TargetJudge
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import WINDOW_MAX
 from mesh.worker.shell import mask

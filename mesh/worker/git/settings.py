@@ -12,16 +12,16 @@ from typing import Final
 from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
-from mesh.worker.git.lander import Lander
-from mesh.worker.git.landing_job import LandingJob
-from mesh.worker.git.merge import Merger, check_folder
-from mesh.worker.git.protection import parse_protected
 from mesh.worker.git.remote import DEFAULT_REMOTE
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.target import TargetBranch
 from mesh.worker.git.transports import open_remote
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.landing.job import LandingJob
+from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.merge import Merger, check_folder
+from mesh.worker.landing.protection import parse_protected
+from mesh.worker.landing.target import TargetBranch
 from mesh.worker.protocols import Workspace
 from mesh.worker.shell import TIMEOUT_S, Shell
 from mesh.worker.workspaces import SharedFolder

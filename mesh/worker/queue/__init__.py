@@ -1,5 +1,5 @@
 """
-The merge queue's decisions, as state machines without I/O. `git.lander` carries them out.
+The merge queue's decisions, as state machines without I/O. `landing` carries them out.
 
 A lander takes a *turn* at one delivery: it claims it, merges it, checks the merge and pushes it.
 Several landers work at once. Each merges the claimed deliveries ahead of its own first, and checks

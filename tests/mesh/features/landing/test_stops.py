@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Conflict
-from mesh.worker.git.protection import hold_for_review
+from mesh.worker.landing.protection import hold_for_review
 from mesh.worknode.cancellation import is_landed_despite_cancellation
 from mesh.worknode.text import id_bytes
 from tests.mesh.worker.git.projects import Client, Nodes, running_nodes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesh.worker.git.turn_runner import TurnRunner
+from mesh.worker.landing.turn_runner import TurnRunner
 from tests.mesh.worker.git.projects import landed_titles, sh
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]

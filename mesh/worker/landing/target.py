@@ -11,8 +11,8 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.worker import confinement
 from mesh.worker.git import trailers
-from mesh.worker.git.merge import Merger
 from mesh.worker.git.remote import Remote
+from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.queue.schedule import Blame, Schedule

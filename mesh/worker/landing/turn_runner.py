@@ -9,15 +9,16 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
-from mesh.worker.git import evidence, trailers, vetting
-from mesh.worker.git.check_files import check_files
+from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.protection import hold_for_review, require_unprotected
 from mesh.worker.git.remote import ChangeRefused, Remote
-from mesh.worker.git.target import TargetJudge, command_of, quoted
 from mesh.worker.git.task_branch import name_files
-from mesh.worker.git.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.landing import vetting
+from mesh.worker.landing.check_files import check_files
+from mesh.worker.landing.protection import hold_for_review, require_unprotected
+from mesh.worker.landing.target import TargetJudge, command_of, quoted
+from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, mask

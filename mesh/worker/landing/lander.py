@@ -17,12 +17,18 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, field
 
 from mesh.core.errors import Conflict, LocalError, MeshError
-from mesh.worker.git.merge import Merger
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.target import LanderPaused, TargetBranch, TargetFails, TargetJudge, command_of
 from mesh.worker.git.trailers import find_landing
-from mesh.worker.git.turn_runner import NotPublished, PrerequisitePending, TurnRunner
+from mesh.worker.landing.merge import Merger
+from mesh.worker.landing.target import (
+    LanderPaused,
+    TargetBranch,
+    TargetFails,
+    TargetJudge,
+    command_of,
+)
+from mesh.worker.landing.turn_runner import NotPublished, PrerequisitePending, TurnRunner
 from mesh.worker.pool import Pool
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import LANDER_PAUSED, TARGET_FAILING, Blame, Entry, Trouble

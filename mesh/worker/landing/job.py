@@ -10,11 +10,11 @@ from attrs import Factory, define, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.worker.git.checkout import WORKED
-from mesh.worker.git.lander import Lander
-from mesh.worker.git.publishing import Publisher
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.trailers import rewritten_deliveries
+from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.publishing import Publisher
 from mesh.worker.protocols import Client
 
 #: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
