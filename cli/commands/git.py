@@ -28,7 +28,7 @@ from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.git import hooks
 from mesh.worker.git.process import Git
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.process import REDIRECTING
 from mesh.worker.shell import mask
 

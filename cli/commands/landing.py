@@ -33,10 +33,10 @@ from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.remote import VIA_MESH, with_general_code
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.settings import GitSettings
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher
 from mesh.worker.landing.role import RoleHolder
+from mesh.worker.landing.settings import GitSettings
 
 if TYPE_CHECKING:
     from mesh.worker.forge.writer import Writer

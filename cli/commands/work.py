@@ -33,7 +33,7 @@ from mesh.storage.worker_registry import registrations
 from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Driver
 from mesh.worker.runner import Worker

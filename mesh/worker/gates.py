@@ -14,7 +14,7 @@ from mesh.worker.git.change import Change
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.process import Git, is_commit_id
 from mesh.worker.git.repository import Repository
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.shell import Shell
 
 Gates = Sequence[Mapping[str, Any]]

@@ -25,7 +25,7 @@ class Pool:
         def run() -> None:
             try:
                 future.set_result(function())
-            except Exception as error:  # noqa: BLE001 - the future raises it
+            except BaseException as error:  # noqa: BLE001 - the future raises it
                 future.set_exception(error)
             self._has_ended.set()
 

@@ -13,14 +13,13 @@ from attrs import define, evolve, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.git import completeness, conflicts, evidence, local_files
+from mesh.worker.git import completeness, conflicts, evidence, local_files, publishing
 from mesh.worker.git.change import Change, bases_of, below, tips_of
 from mesh.worker.git.checkpoints import Checkpoints
 from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import name_files
-from mesh.worker.landing import publishing
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
 #: `WORKED/TASK` is the commit that this clone last recorded on a task.

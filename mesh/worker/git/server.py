@@ -11,13 +11,13 @@ from mesh.core.branches import prefix_of
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import PrePush
+from mesh.worker.git.publishing import UNPUBLISHED
 from mesh.worker.git.remote import ChangeRefused, TargetRefused
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server_link import ServerLink
 from mesh.worker.git.server_target import ServerTarget
 from mesh.worker.git.task_branch import CONTINUED
 from mesh.worker.git.worktree import Worktree
-from mesh.worker.landing.publishing import UNPUBLISHED
 from mesh.worker.protocols import Client
 
 #: Suffixes of the branches that are always overwritten: for a checkpoint, and for finding out what

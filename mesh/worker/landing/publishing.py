@@ -1,4 +1,4 @@
-"""Publishing the commit that ends an attempt, at once or when that becomes possible."""
+"""Publishing the commits that their attempts could not publish."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from attrs import define, field
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
+from mesh.worker.git.publishing import UNPUBLISHED
 from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
 from mesh.worker.protocols import Client
 
-#: `UNPUBLISHED/VIA/BRANCH` is a commit that still has to be published.
-UNPUBLISHED: Final = "refs/mesh/unpublished"
 #: The pause after a failure. It doubles up to a limit, which is higher if a person must act.
 RETRY_S: Final = 2.0
 OFFLINE_RETRY_S_MAX: Final = 30.0
@@ -21,17 +20,6 @@ RETRY_S_MAX: Final = 300.0
 #: The stages in which a task has a delivery, and those in which nobody needs its commits.
 _DELIVERED: Final = ("review", "landing")
 _ENDED: Final = ("done", "cancelled")
-
-
-def publish(remote: Remote, client: Client, task: str, branch: str, commit: str) -> None:
-    """Publish a task's *commit*. If that fails, leave it to `Publisher` and raise the error."""
-    reference = f"{UNPUBLISHED}/{remote.via}/{branch}"
-    try:
-        remote.publish(client, task, branch, commit)
-    except MeshError:
-        remote.repository.set_reference(reference, commit)
-        raise
-    remote.repository.git("update-ref", "-d", reference)
 
 
 @define

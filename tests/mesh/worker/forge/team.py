@@ -10,7 +10,7 @@ from attrs import define
 from mesh.worker.agents import prompt
 from mesh.worker.forge.discovery import Location, connect
 from mesh.worker.forge.settings import ForgeSettings
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import Nodes, Worker, sh
 

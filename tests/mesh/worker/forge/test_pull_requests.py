@@ -7,7 +7,7 @@ import pytest
 from mesh.features.landing.receipts import LandingStatus, landing_status
 from mesh.worker.forge.protocol import State
 from mesh.worker.forge.settings import ForgeSettings
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Outcome
 from mesh.worknode.text import id_bytes
 from tests.mesh.worker.forge.gitea_server import eventually

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from mesh.worker.git import checkpoints, lander, publishing, server_link
+from mesh.worker.git import checkpoints, server_link
+from mesh.worker.landing import lander, publishing
 from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell
 from tests.mesh.worker.git.projects import (

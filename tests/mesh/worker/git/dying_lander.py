@@ -15,8 +15,8 @@ from typing import Any
 
 from cli.main import main
 from mesh.worker.connection import Connection
-from mesh.worker.git import lander
 from mesh.worker.git.process import Git
+from mesh.worker.landing import lander
 
 STEPS = {
     *("fetch", "add", "merge", "push", "bundle", "update-ref", "remove"),

@@ -21,11 +21,11 @@ from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.process import Git
-from mesh.worker.git.settings import GitSettings
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.role import RoleHolder
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Assignment, Outcome, Report
 from mesh.worker.shell import Shell
 from tests.mesh.features.members import Member, Members, mesh_of

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import UsageError
-from mesh.worker.git.settings import GitSettings
+from mesh.worker.landing.settings import GitSettings
 from tests.cli.machine import Machine
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import clone, landed_titles, sh

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from mesh.features.landing import waits
 from mesh.features.landing.receipts import landing_status, receipt_of
-from mesh.worker.git import target, turn_runner
 from mesh.worker.git.trailers import landing_message
+from mesh.worker.landing import target, turn_runner
 from mesh.worker.landing.check_files import check_files
 from mesh.worknode.resolve import resolve
 from tests.mesh.worker.git.projects import clone, landed_titles, sh

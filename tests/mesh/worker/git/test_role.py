@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cli.output import monitoring, query
-from mesh.worker.git import role
+from mesh.worker.landing import role
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Nodes, sh
 from tests.mesh.worker.git.test_remote import do_and_land
