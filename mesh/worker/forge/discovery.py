@@ -19,11 +19,8 @@ from mesh.worker.forge.github import GitHub
 from mesh.worker.forge.http import Http
 from mesh.worker.forge.protocol import Forge, ForgeDown, ForgeRefused, TokenRefused
 
-_GITHUB: Final = ("GH_TOKEN", "GITHUB_TOKEN")
-_ENTERPRISE: Final = ("GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN", *_GITHUB)
-_GITEA: Final = ("GITEA_TOKEN", "FORGEJO_TOKEN")
 #: The environment variables that may hold a token.
-TOKEN_VARIABLES: Final = (*_ENTERPRISE, *_GITEA)
+TOKEN_VARIABLES: Final = (*GitHub.token_variables, *Gitea.token_variables)
 _SCP_LIKE: Final = re.compile(r"(?:[^@/:]+@)?([^@/:]+):(?!//)(.*)")
 _NAME: Final = re.compile(r"(?!\.+$)[\w.-]+", re.ASCII)
 _HINT: Final = "name the repository's web page: --forge-url https://HOST/OWNER/NAME"
@@ -70,7 +67,7 @@ class Location:
 
 def find_tokens(location: Location, environment: Mapping[str, str]) -> dict[str, str]:
     """Return the tokens that may be for *location*, by variable. `gh` is asked if there is none."""
-    names = _GITHUB if location.is_hosted_by_github else TOKEN_VARIABLES
+    names = GitHub.hosted_token_variables if location.is_hosted_by_github else TOKEN_VARIABLES
     tokens = {name: token for name in names if (token := environment.get(name, "").strip())}
     if not tokens and (program := shutil.which("gh")):
         with suppress(OSError, subprocess.SubprocessError):
@@ -78,7 +75,9 @@ def find_tokens(location: Location, environment: Mapping[str, str]) -> dict[str,
             found = subprocess.run(  # noqa: S603
                 command, input="", capture_output=True, text=True, timeout=_GH_S_MAX, check=True
             )
-            tokens = dict(zip(_GITHUB, found.stdout.split()[:1], strict=False))
+            tokens = dict(
+                zip(GitHub.hosted_token_variables, found.stdout.split()[:1], strict=False)
+            )
     for name, token in tokens.items():
         if not re.fullmatch("[!-~]+", token):
             raise UsageError(
@@ -100,16 +99,25 @@ def connect(location: Location, tokens: Mapping[str, str], clock: Clock = SYSTEM
 
     site, slug = location.site, location.slug
     if location.is_hosted_by_github:
-        return GitHub.at(f"https://api.{location.host}", slug, token(_GITHUB, "GitHub"), clock)
+        return GitHub.at(
+            f"https://api.{location.host}",
+            slug,
+            token(GitHub.hosted_token_variables, "GitHub"),
+            clock,
+        )
     answer = Http(site).exchange("GET", "/api/v1/version")
     if "X-GitHub-Request-Id" not in answer.headers:
         is_json = answer.headers.get_content_type() == "application/json"
         if is_json and answer.status in {200, 401, 403}:
-            return Gitea.at(f"{site}/api/v1", slug, token(_GITEA, "Gitea or Forgejo"), clock)
+            return Gitea.at(
+                f"{site}/api/v1", slug, token(Gitea.token_variables, "Gitea or Forgejo"), clock
+            )
         if answer.status < 500 and answer.status != 429:
             answer = Http(site).exchange("GET", "/api/v3/meta")
     if "X-GitHub-Request-Id" in answer.headers:
-        return GitHub.at(f"{site}/api/v3", slug, token(_ENTERPRISE, "GitHub Enterprise"), clock)
+        return GitHub.at(
+            f"{site}/api/v3", slug, token(GitHub.token_variables, "GitHub Enterprise"), clock
+        )
     if answer.status >= 500 or answer.status == 429:
         raise ForgeDown(f"{location.host} answered with {answer.status}", hint="it is tried again")
     raise ForgeRefused(

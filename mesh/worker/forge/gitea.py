@@ -33,6 +33,7 @@ _ACTION: Final = re.compile(r"(.* / (.*)) \([a-z_]+\)")
 class Gitea(Rest):
     """Implements `Forge`."""
 
+    token_variables: ClassVar = ("GITEA_TOKEN", "FORGEJO_TOKEN")
     newest_first: ClassVar = {"sort": "recentupdate"}
 
     @classmethod

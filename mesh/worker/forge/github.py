@@ -45,6 +45,13 @@ _CONCLUSIONS: Final[dict[str | None, Result]] = {
 class GitHub(Rest):
     """Implements `Forge`."""
 
+    #: The variables that may hold a token, in order of preference: for github.com, and for others.
+    hosted_token_variables: ClassVar = ("GH_TOKEN", "GITHUB_TOKEN")
+    token_variables: ClassVar = (
+        "GH_ENTERPRISE_TOKEN",
+        "GITHUB_ENTERPRISE_TOKEN",
+        *hosted_token_variables,
+    )
     newest_first: ClassVar = {"sort": "updated", "direction": "desc"}
 
     @classmethod

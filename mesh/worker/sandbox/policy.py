@@ -12,6 +12,7 @@ from typing import Final
 from attrs import field, frozen
 
 from mesh.core.errors import UsageError
+from mesh.worker.forge.discovery import TOKEN_VARIABLES
 from mesh.worker.sandbox.hosts import Host, parse_rules
 from mesh.worker.sandbox.logins import Login
 
@@ -23,10 +24,7 @@ _VARIABLES: Final = (
     *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES),
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
-WITHHELD: Final = (
-    *("GH_TOKEN", "GITHUB_TOKEN", "GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN"),
-    *("GITEA_TOKEN", "FORGEJO_TOKEN", "SSH_AUTH_SOCK"),
-)
+WITHHELD: Final = (*TOKEN_VARIABLES, "SSH_AUTH_SOCK")
 _PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 
