@@ -223,9 +223,9 @@ class Driver(Generic[E]):
                     await self._recover()
                     continue
                 until_s = self._wait_until_s()
-                if not self._windows.is_wanted:
+                if self._may_wait:
                     await self.inbox.wait(until_s)
-                if not self._windows.is_wanted:
+                if self._may_wait:
                     await self.inbox.gather(min(until_s, self._gather_until_s))
                 if self._rebuild_reason is not None:
                     self._fail([], self._rebuild_reason)
@@ -250,6 +250,11 @@ class Driver(Generic[E]):
             self._rebuild_reason = error
             self.readers.close_barrier()
             self.inbox.put_back(())
+
+    @property
+    def _may_wait(self) -> bool:
+        # Neither is an input, so the inbox forgets a wake-up that came during the last batch.
+        return not self._windows.is_wanted and self._rebuild_reason is None
 
     def _wait_until_s(self) -> float:
         due_ms = self.engine.deadline

@@ -387,3 +387,15 @@ async def test_answered_caller_runs_before_the_next_batch(autojump_clock: object
             assert not [i for i in harness.driver.engine.handled if isinstance(i, Received)]
             await trio.sleep(1)
             assert harness.driver.engine.handled.pop() == Received(3, b"of the next batch")
+
+
+async def test_corruption_found_right_after_a_batch_is_repaired_without_another_input(
+    autojump_clock: object,
+) -> None:
+    async with running() as harness:
+        await harness.submit()
+        corrupt = harness.driver.engine
+        harness.driver.distrust(MeshError("corrupt"))
+        with trio.fail_after(1):
+            await harness.driver.settled()
+        assert harness.driver.engine is not corrupt
