@@ -33,6 +33,7 @@ class Break:
 _DRIVER: Final = "tests/mesh/node/test_driver.py"
 _LINKS: Final = "tests/mesh/node/test_links.py"
 _ISOLATION: Final = "tests/mesh/node/test_isolation.py"
+_WINDOW: Final = "tests/mesh/node/test_write_window_faults.py"
 _REVOKING: Final = "tests/attack/test_revoking.py"
 _ORDER: Final = "tests/mesh/replica/test_order.py"
 
@@ -76,6 +77,54 @@ BREAKS: Final = (
         "            await self._commit(effects)\n",
         "            self._execute_all(effects)\n            await self._commit(effects)\n",
         (_DRIVER, "tests/crash/test_order.py"),
+    ),
+    Break(
+        "P2",
+        "a block ends without asking whether its batch failed",
+        "mesh/node/driver.py",
+        "            for window in seen:\n                window.check()\n",
+        "",
+        (_WINDOW,),
+    ),
+    Break(
+        "P2",
+        "a block ends before its commit",
+        "mesh/node/driver.py",
+        "                await self.readers.settled()\n            except",
+        "                pass\n            except",
+        (_WINDOW,),
+    ),
+    Break(
+        "P2",
+        "a failed commit is kept from its window",
+        "mesh/node/driver.py",
+        "                window.error = failed.error\n",
+        "                pass\n",
+        (_WINDOW,),
+    ),
+    Break(
+        "P2",
+        "a window opens without the read barrier",
+        "mesh/node/driver.py",
+        "                    self.readers.close_barrier()\n                    window =",
+        "                    window =",
+        (_WINDOW,),
+    ),
+    Break(
+        "P2",
+        "a read in a block overlooks a failed window",
+        "mesh/node/write_window.py",
+        "        for window in seen:\n            window.check()\n",
+        "",
+        (_WINDOW,),
+    ),
+    Break(
+        "P2",
+        "a refused write in a window is acknowledged",
+        "mesh/node/write_window.py",
+        "                raise effect.error\n",
+        "                pass\n",
+        (_WINDOW,),
     ),
     Break(
         "P2",
