@@ -100,9 +100,13 @@ def land(
         return _appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
     sandbox.start(connection)
+    repository = evolve(repository, clock=connection.clock)
     if app.is_json:
         connection = evolve(connection, echo=connection.note)
-    with closing(settings.shell(connection.stopping)) as shell, stop_signals(connection.stopping):
+    with (
+        closing(settings.shell(connection.stopping, connection.clock)) as shell,
+        stop_signals(connection.stopping),
+    ):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         writer = start_writer(forge, connection, lander, needs_token=True) if forge else None
         lander = writer or lander

@@ -31,6 +31,7 @@ from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
 from mesh.storage.worker_registry import registrations
 from mesh.worker.breaker import BATCH_PAUSE_S_MAX, PAUSE_S_MAX, Breaker
+from mesh.worker.clock import SYSTEM
 from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
 from mesh.worker.landing.settings import GitSettings
@@ -133,7 +134,9 @@ def work(
     else:
         words = options.with_absolute_script(words)
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
-    shell = click.get_current_context().with_resource(closing(options.shell(connection.stopping)))
+    shell = click.get_current_context().with_resource(
+        closing(options.shell(connection.stopping, connection.clock))
+    )
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
     workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
@@ -182,9 +185,10 @@ def connect(app: App, name: str = "worker") -> Connection:
         app.home.open(app.home.path),
         process,
         sessions.of_process(name, process),
-        stopping=threading.Event(),
+        stopping=SYSTEM.event(),
         echo=printer(lambda line: app.line({"said": line}, line)),
         note=printer(app.note),
+        clock=SYSTEM,
     )
     try:
         connection.call_once("status", {})

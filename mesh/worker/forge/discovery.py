@@ -105,7 +105,7 @@ def connect(location: Location, tokens: Mapping[str, str], clock: Clock = SYSTEM
             token(GitHub.hosted_token_variables, "GitHub"),
             clock,
         )
-    answer = Http(site).exchange("GET", "/api/v1/version")
+    answer = Http(site, clock=clock).exchange("GET", "/api/v1/version")
     if "X-GitHub-Request-Id" not in answer.headers:
         is_json = answer.headers.get_content_type() == "application/json"
         if is_json and answer.status in {200, 401, 403}:
@@ -113,7 +113,7 @@ def connect(location: Location, tokens: Mapping[str, str], clock: Clock = SYSTEM
                 f"{site}/api/v1", slug, token(Gitea.token_variables, "Gitea or Forgejo"), clock
             )
         if answer.status < 500 and answer.status != 429:
-            answer = Http(site).exchange("GET", "/api/v3/meta")
+            answer = Http(site, clock=clock).exchange("GET", "/api/v3/meta")
     if "X-GitHub-Request-Id" in answer.headers:
         return GitHub.at(
             f"{site}/api/v3", slug, token(GitHub.token_variables, "GitHub Enterprise"), clock

@@ -106,7 +106,7 @@ class Gitea(Rest):
                     return text(self.http.tail(self.path(f"/actions/jobs/{found}/logs")))
         # Only a repository's owners may list its runs, but a public log is on the web too.
         with suppress(ForgeRefused, TokenRefused):
-            site = Http(self.http.root.removesuffix("/api/v1"))
+            site = Http(self.http.root.removesuffix("/api/v1"), clock=self.http.clock)
             page = job.url[job.url.index("/actions/runs/") :]
             log = text(site.tail(f"/{quote(self.slug + page)}/logs"))
             return "" if "</html>" in log[-100:] else log

@@ -12,6 +12,7 @@ from typing import Final
 from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git.remote import DEFAULT_REMOTE
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.transports import open_remote
@@ -89,8 +90,8 @@ class GitSettings:
             )
         return cls(check_timeout=int(values[-1])) if values else cls()
 
-    def shell(self, stopping: threading.Event | None = None) -> Shell:
-        return Shell(self.check_timeout, stopping or threading.Event())
+    def shell(self, stopping: threading.Event | None = None, clock: Clock = SYSTEM) -> Shell:
+        return Shell(self.check_timeout, stopping or clock.event(), clock)
 
     def setup_in(self, repository: Repository) -> str | None:
         return self.setup or next(reversed(repository.setting("mesh.setup")), None)

@@ -13,6 +13,7 @@ import itertools
 import json
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
 
@@ -58,6 +59,10 @@ class GitHubSite:
     is_strict: bool = False
     has_queue: bool = False
     has_async_merge: bool = True
+    #: Without this, the OpenAPI description is not needed, and responses have only what is read.
+    validates: bool = True
+    #: Receives the number of each pull request that is merged, and its commit on the target.
+    on_merge: Callable[[int, str], None] = lambda *_: None
     queue: list = field(factory=list)
     issues: dict = field(factory=dict)
     pulls: dict = field(factory=dict)
@@ -97,7 +102,8 @@ class GitHubSite:
         )
         query = dict(parse_qsl(request.target.partition("?")[2]))
         body, named = json.loads(request.body or "null"), match.groupdict()
-        description().check_request(request.method, template, named | query, body)
+        if self.validates:
+            description().check_request(request.method, template, named | query, body)
         assert f"{named.pop('owner')}/{named.pop('repo')}" == self.slug
         values = [int(value) if value.isdigit() else value for value in named.values()]
         status, document, *more = function(self, *values, user=user, given=body or query)
@@ -111,7 +117,8 @@ class GitHubSite:
                 headers["Link"] = f'<{link}>; rel="next"'
             items = items[(page - 1) * size :][:size]
             document = document | {key: items} if key else items
-        document = description().response(request.method, template, status, document)
+        if self.validates:
+            document = description().response(request.method, template, status, document)
         response = Response.of(status, document, **headers)
         if request.method == "GET" and status == 200:
             tag = response.headers["ETag"] = f'W/"{hashlib.sha256(response.body).hexdigest()}"'
@@ -399,6 +406,8 @@ class GitHubSite:
             "id": next(self._ids),
             "name": name,
             "app": {"slug": "github-actions", "owner": {"login": "github"}},
+            "output": dict.fromkeys(("title", "summary", "text")),
+            **dict.fromkeys(("conclusion", "html_url", "started_at", "completed_at")),
         }
         if state != "pending":
             run |= {"status": "completed", "conclusion": state, "completed_at": now()}
@@ -427,6 +436,7 @@ class GitHubSite:
             commit = self._commit(branch, self._trial(parents[0], head), parents, pull["title"])
             pull |= {"state": "closed", "merged_at": now(), "merge_commit_sha": commit}
             self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
+            self.on_merge(number, commit)
             return commit
 
     def pull_numbers(self):

@@ -1,0 +1,283 @@
+"""One night: its machines, their commands, and its trace."""
+
+from __future__ import annotations
+
+import os
+import re
+import traceback
+from collections import Counter
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import trio
+import trio.testing
+from attrs import define, evolve, field
+
+from cli import main
+from cli.app import App
+from mesh.core.sessions import Process
+from mesh.worker.git.process import Git
+from tests.mesh.worker.forge.github_stand_in import GitHubSite
+from tests.mesh.worker.git.projects import ENVIRONMENT
+from tests.nights.draw import Options, draw_tasks
+from tests.nights.faults import FAULTS, draw_faults
+from tests.nights.invariants import Judge
+from tests.nights.nodes import Network
+from tests.nights.people import People
+from tests.nights.programs import Agent
+from tests.nights.seams import Seams
+from tests.nights.virtual import VirtualClock, VirtualProcess
+
+#: Above every real process id.
+_FIRST_PID = 5_000_000
+#: How long a command may take to exit after a signal. A hung git step runs to its time limit.
+EXIT_S_MAX = 300
+
+
+class Violation(AssertionError):
+    """An invariant is broken. The message has the trace."""
+
+
+@define(eq=False)
+class Machine:
+    """
+    Attributes:
+        ills: For each illness, how many faults are causing it.
+        answers: What git has answered in the clone since that last changed.
+        busy: The checks that are running on it, and the git commands that hang.
+        steps_left: Its commands are killed after this many more steps, and `struck` is set.
+        power: Held by the fault that has stopped its node.
+    """
+
+    name: str
+    clone: Path
+    cache: Path
+    host: object = None
+    ills: Counter = field(factory=Counter)
+    answers: dict = field(factory=dict)
+    processes: list = field(factory=list)
+    busy: int = 0
+    steps_left: int = 0
+    struck: trio.Event | None = None
+    power: trio.Lock = field(factory=trio.Lock)
+
+    async def be_busy(self, duration_s):
+        self.busy += 1
+        try:
+            await trio.sleep(duration_s)
+        finally:
+            self.busy -= 1
+
+    @contextmanager
+    def held_down(self):
+        """Keep commands that have ended from being started again."""
+        self.ills["down"] += 1
+        yield
+        self.ills["down"] -= 1
+
+
+class Night:
+    """*kinds* and *options* replace the kinds of fault and the options that the seed draws."""
+
+    def __init__(self, seed, folder, kinds=None, **options):
+        self.seed, self.folder, self.random = seed, folder.resolve(), Random(seed)
+        self.options = evolve(Options.draw(self.random), **options)
+        self.planned = draw_tasks(self.random, self.options)
+        self.faults = draw_faults(self.random, self.options, kinds)
+        self._time = trio.testing.MockClock(autojump_threshold=0)
+        self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
+        self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
+        self.origin, self.site = self.folder / "origin.git", None
+        self.machines = [
+            Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
+        ]
+        #: The tasks by id, the processes by pid, and every run of the check.
+        self.tasks, self.processes, self.checks = {}, {}, []
+        self.trace, self.violation, self.faults_left = [], None, len(self.faults)
+
+    def run(self):
+        """Run the night and return it, or raise Violation."""
+        path = f"{self.folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
+        environment = {**ENVIRONMENT, "PATH": path, "HOME": str(self.folder), "TZ": "UTC"}
+        with patch.dict(os.environ, environment, clear=True), Seams(self).installed():
+            self._furnish()
+            try:
+                trio.run(self._main, clock=self._time)
+            finally:
+                self.clock.close()
+        if self.violation is not None:
+            again = f"python -m tests.nights {self.seed}"
+            raise Violation("\n".join((self.violation, "", *self.trace, "", f"Repeat it: {again}")))
+        return self
+
+    async def _main(self):
+        async with trio.open_nursery() as nursery:
+            self.clock.nursery = nursery
+            homes = {machine.name: machine.clone.with_name("home") for machine in self.machines}
+            await self.network.start(nursery, homes)
+            for machine in self.machines:
+                machine.host = self.network.hosts[machine.name]
+            await self._leave_work()
+            for machine in self.machines:
+                nursery.start_soon(self._keep_running, machine, self.options.work())
+            if self.options.has_lander:
+                nursery.start_soon(self._keep_running, self.machines[0], self.options.land())
+            for fault in self.faults:
+                nursery.start_soon(self._strike, *fault)
+            nursery.start_soon(self.people.review_in_the_mesh)
+            if self.site is not None:
+                nursery.start_soon(self.people.attend_the_forge)
+            await self.judge.watch()
+            for machine in self.machines:
+                machine.ills["down"] += 1
+                await self.terminate(machine)
+            await self.judge.audit()
+            nursery.cancel_scope.cancel()
+
+    # -- the evening ----------------------------------------------------------------------------
+
+    def _furnish(self):
+        (self.folder / "bin").mkdir()
+        for name in ("agent", "codex"):
+            (self.folder / "bin" / name).touch(0o755)
+        self.git(self.folder, "init", "-q", "--bare", "-b", "main", "--template=", "origin.git")
+        (self.origin / "hooks").mkdir()
+        self.git(self.origin, "config", "receive.autoGc", "false")
+        files = "M 644 inline shared\ndata 6\nstart\nM 644 inline .gitignore\ndata 8\n*.cache\n"
+        start = f"commit refs/heads/main\ncommitter T <t@t> 1 +0000\ndata 6\nStart\n{files}"
+        self.git(self.origin, "fast-import", "--quiet", stdin=start)
+        settings = ("maintenance.auto=false", f"commit.gpgSign={self.options.signs}")
+        for machine in self.machines:
+            options = (f"--config={setting}" for setting in settings)
+            self.git(self.folder, "clone", "-q", *options, "origin.git", str(machine.clone))
+        if self.options.route == "forge":
+            front, logs = (SimpleNamespace(url=f"https://{n}.invalid") for n in ("forge", "logs"))
+            self.site = GitHubSite(self.origin, front, logs, page_size=100, validates=False)
+            self.site.on_merge = self.judge.on_forge_merge
+            self.site.protect(self.options.approvals, is_strict=self.options.is_strict)
+
+    async def _leave_work(self):
+        host, ids = self.machines[0].host, {}
+        self.log("night", f"seed {self.seed}: {self.options}")
+        if self.options.has_gate:
+            await host.do("gate_add", name="read", human=True)
+        for task in self.planned:
+            # Attempts that are used wrongly are found at once, not when they have run out.
+            fields = [["max_retries", "20"], ["priority", str(self.random.randrange(1, 4))]]
+            after = [ids[title] for title in task.after]
+            made = await host.do("create", title=task.title, after=after, set=fields)
+            ids[task.title], self.tasks[made["id"]] = made["id"], task
+            self.log("night", str(task))
+
+    # -- processes ------------------------------------------------------------------------------
+
+    async def _keep_running(self, machine, arguments):
+        """Start a command, and again whenever it has ended, as a service manager would."""
+        while True:
+            while machine.ills["down"] or machine.host.calls is None:  # noqa: ASYNC110
+                await trio.sleep(1)
+            pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
+            variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
+            variables |= {"GH_TOKEN": self.site.token()} if self.site else {}
+            name = f"{machine.name}.{arguments[0]}"
+            environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
+            process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
+            self.processes[pid] = process
+            machine.processes.append(process)
+            machine.answers.clear()
+            self.log(name, f"starts: mesh {' '.join(arguments)}")
+            self.clock.start(partial(self._command, process, arguments), process)
+            await process.ended.wait()
+            machine.processes.remove(process)
+            await self.pause(5, 40)
+
+    def _command(self, process, arguments):
+        code = main._run(App(), arguments)
+        self.log(process.name, f"exits with {code}")
+        self.judge.on_exit(process, code)
+        self.clock.in_loop(process.kill)
+
+    def _on_crash(self, process, error):
+        self.violate(
+            "no thread dies", f"{process.name}: {''.join(traceback.format_exception(error))}"
+        )
+
+    def step(self, name):
+        """Note that the running process has just done something that others can see."""
+        machine = self.clock.process.machine
+        machine.steps_left -= 1
+        if machine.steps_left == 0:
+            self.log(self.clock.process.name, f"has got as far as: {name}")
+            self.clock.in_loop(self.kill, machine)
+
+    def kill(self, machine):
+        machine.struck.set()
+        for process in machine.processes:
+            if not process.is_dead:
+                self.log(process.name, "is killed")
+                process.kill()
+
+    async def terminate(self, machine):
+        """Send each command a termination signal, and wait for it to exit."""
+        for process in list(machine.processes):
+            self.log(process.name, "gets a signal")
+            process.stopping.set() if process.stopping else process.kill()
+            with trio.move_on_after(EXIT_S_MAX):
+                await process.ended.wait()
+            if not process.is_dead:
+                self.violate("a command exits after a signal", process.name)
+
+    async def _strike(self, at_s, kind, duration_s):
+        await trio.sleep(at_s)
+        machine = self.random.choice(self.machines)
+        self.log("FAULT", f"{kind} begins ({machine.name}, {duration_s} s)")
+        await FAULTS[kind][0](self, machine, duration_s)
+        self.log("FAULT", f"{kind} is over")
+        self.faults_left -= 1
+
+    # -- for the other parts --------------------------------------------------------------------
+
+    async def pause(self, least_s, most_s):
+        await trio.sleep(self.random.uniform(least_s, most_s))
+
+    def git_dates(self):
+        date = f"{self.clock.wall():.0f} +0000"
+        return {"GIT_AUTHOR_DATE": date, "GIT_COMMITTER_DATE": date}
+
+    def git(self, folder, *arguments, stdin="", may_fail=False):
+        """Run git outside the simulated processes, untouched by any fault."""
+
+        def run():
+            result = Git(folder).run(*arguments, stdin=stdin)
+            assert may_fail or result.code == 0, (arguments, result)
+            return result.output.strip()
+
+        if may_fail:
+            for machine in self.machines:
+                machine.answers.clear()
+        return self.clock.in_loop(run)
+
+    def printed(self, who, line):
+        self.log(who, f"| {line}")
+        if re.search("internal error|Traceback", line):
+            self.violate("no command has an internal error", line)
+
+    def log(self, who, text):
+        if self.violation is None:
+            text = text.replace(f"{self.folder}/", "")
+            # The name of a check's folder is derived from the clone's path.
+            text = re.sub(r"checks/\w+-", "checks/-", text)
+            for key, task in self.tasks.items():
+                text = re.sub(f"{key[:8]}({key[8:]})?(  {task.title})?", task.title, text)
+            self.trace.append(f"{self.clock.now():8.2f} {who:<7} {text}".rstrip())
+
+    def violate(self, invariant, detail):
+        """End the night, because *invariant* does not hold."""
+        if self.violation is None:
+            self.log("BROKEN", f"{invariant}: {detail}")
+            self.violation = self.trace[-1].partition("BROKEN")[2].strip()
+            self.clock.in_loop(self.clock.nursery.cancel_scope.cancel)
