@@ -112,6 +112,7 @@ def land(
         lander = writer or lander
         lander.queue(connection)  # Report a mistake in an option before taking the role.
         start_lander(connection, lander, watch=watch)
+        connection.clock.start(connection.keep_sending_uploads)
         holder = None
         if isinstance(lander.remote, BundleRemote):
             holder = _assume_role(app, connection, lander.remote, take_over=take_over)

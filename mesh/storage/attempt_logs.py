@@ -71,6 +71,11 @@ class LogWriter:
         self._size = 0
         self._tail = bytearray()
         self._omitted = 0
+        self._path = path
+        self._open()
+
+    def _open(self) -> None:
+        path = self._path
         with suppress(OSError):
             path.parent.parent.mkdir(mode=0o700, exist_ok=True)
             path.parent.mkdir(mode=0o700, exist_ok=True)
@@ -86,6 +91,8 @@ class LogWriter:
             self._omitted += excess
 
     def close(self) -> None:
+        if self._descriptor is None and not self._size:
+            self._open()  # The disk may have room again.
         if self._omitted:
             self._append(f"\n[{self._omitted} bytes of output omitted]\n".encode())
         self._append(bytes(self._tail))

@@ -3,21 +3,26 @@ The spool: outcomes of attempts that the node has not acknowledged yet, in `HOME
 
 A worker writes the entry before it reports the outcome, and removes it afterwards. If the worker
 ends in between, the node's claim reaper delivers the entry instead of releasing the task.
+
+`uploads/` has the evidence that the node could not store, until it has been sent again.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from mesh.core.errors import MeshError, Precondition, StorageError
 from mesh.core.sessions import Process, read_process
 from mesh.storage.fsync import full_fsync
 from mesh.storage.keyfile import sync_folder
 
 FOLDER: Final = "spool"
+_UPLOADS: Final = "uploads"
 
 
 class SpoolEntry(NamedTuple):
@@ -40,20 +45,43 @@ class SpoolEntry(NamedTuple):
 
 def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
     """Durably save a task run's unreported outcome, and return the file. Raises OSError."""
-    folder = home / FOLDER
-    folder.mkdir(mode=0o700, exist_ok=True)
-    path = folder / f"{worker.text()}+{entry.task}-{entry.attempt}.json"
+    path = home / FOLDER / f"{worker.text()}+{entry.task}-{entry.attempt}.json"
+    _write(path, json.dumps(entry._asdict()))
+    return path
+
+
+def may_pass(error: MeshError | OSError) -> bool:
+    """Whether an upload may succeed later: the node is down or busy, or lacks space or quota."""
+    if isinstance(error, OSError):
+        return True
+    return error.retryable or error.code in {StorageError.code, Precondition.code}
+
+
+def save_upload(home: Path, upload: Mapping[str, Any]) -> None:
+    """Durably save the arguments of a `file_upload` that has failed. Raises OSError."""
+    text = json.dumps(upload)
+    _write(home / FOLDER / _UPLOADS / f"{hashlib.sha256(text.encode()).hexdigest()}.json", text)
+
+
+def upload_files(home: Path) -> list[Path]:
+    """Return the saved uploads, oldest first. Raises FileNotFoundError if one is just removed."""
+    found = (home / FOLDER / _UPLOADS).glob("*.json")
+    return sorted(found, key=lambda path: path.stat().st_mtime_ns)
+
+
+def _write(path: Path, text: str) -> None:
+    for folder in (path.parent.parent, path.parent):
+        folder.mkdir(mode=0o700, exist_ok=True)
     partial = path.with_suffix(".partial")
     try:
         with partial.open("w") as file:
-            json.dump(entry._asdict(), file)
+            file.write(text)
             file.flush()
             full_fsync(file.fileno())
         partial.replace(path)
     finally:
         partial.unlink(missing_ok=True)
-    sync_folder(folder)
-    return path
+    sync_folder(path.parent)
 
 
 def files(home: Path) -> Iterator[tuple[Process, Path]]:

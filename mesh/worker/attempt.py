@@ -106,7 +106,7 @@ class Attempt:
         return report.outcome in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED} and (
             self.must_terminate
             or self._was_signalled
-            or report.fault in {Fault.QUOTA, Fault.CAPACITY}
+            or report.fault in {Fault.QUOTA, Fault.CAPACITY, Fault.NETWORK}
         )
 
     def handle(self, event: Event, now_s: float) -> None:

@@ -14,7 +14,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from mesh.core.workers import FREE_RELEASES_MAX
-from mesh.worker.protocols import Fault, Outcome, Report
+from mesh.worker.protocols import Outcome, Report
 
 #: Different tasks that must fail alike, in a row, to open the breaker.
 STREAK_TASKS: Final = 3
@@ -106,14 +106,18 @@ class Breaker:
             return report
         self._open(report, now_s, backs_off=is_closed or is_probe)
         is_excused = report.fault is not None or releases < FREE_RELEASES_MAX
-        if report.fault is Fault.CAPACITY and releases < FREE_RELEASES_MAX:
+        if (
+            report.fault is not None
+            and report.fault.is_often_brief
+            and releases < FREE_RELEASES_MAX
+        ):
             # It often passes in seconds, so `--until-empty` is not to give up yet.
             report = evolve(report, fault=None)
         return evolve(report, outcome=Outcome.WORKER_FAILED if is_excused else Outcome.TASK_FAILED)
 
     def _has_known_fault(self) -> bool:
         """
-        Whether the circuit breaker was opened by a coding agent's `Fault`.
+        Whether the circuit breaker was opened by a `Fault`.
 
         Attempts that began before that error do not show whether it has ended.
         """

@@ -17,6 +17,7 @@ from mesh.storage.home import Home
 from mesh.worker import legacy_node
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.results import Caller
+from mesh.worker.uploads import Outbox, Upload
 
 _T = TypeVar("_T")
 
@@ -25,6 +26,8 @@ _RETRY_S_MIN: Final = 0.1
 _RETRY_S_MAX: Final = 2.0
 #: An outage is reported once it has lasted this long.
 _NOTICE_S: Final = 5.0
+#: How often a lander sends its waiting evidence again.
+_UPLOADS_S: Final = 60.0
 
 
 class NodeDown(Unavailable):
@@ -53,6 +56,22 @@ class Connection:
     note: Callable[[str], None]
     kept: client.KeptConnections = field(factory=client.KeptConnections, kw_only=True)
     clock: Clock = field(default=SYSTEM, kw_only=True)
+    outbox: Outbox = field(factory=Outbox, kw_only=True)
+
+    def upload_later(self, upload: Upload) -> None:
+        self.outbox.keep(self.home.path, upload)
+
+    def send_uploads(self) -> None:
+        """Try again to attach the evidence that could not be stored."""
+        try:
+            self.outbox.flush(self.home.path, self.call_once)
+        except OSError as error:
+            self.note(f"evidence cannot be sent again: {error}")
+
+    def keep_sending_uploads(self) -> None:
+        while not self.stopping.is_set():
+            self.send_uploads()
+            self.stopping.wait(_UPLOADS_S)
 
     @property
     def call(self) -> Caller:

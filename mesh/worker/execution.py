@@ -22,7 +22,7 @@ from mesh.core.errors import MeshError, NotFound
 from mesh.core.workers import ClaimState
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
-from mesh.worker import confinement
+from mesh.worker import confinement, machine
 from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
@@ -124,6 +124,10 @@ class Execution:
         report = self._masked(self._with_refusals(self._attempt.report()))
         if checkout is None:
             return report
+        if report.outcome is Outcome.TASK_FAILED and machine.ran_out_of_space(
+            report.text, checkout.folder
+        ):
+            report = evolve(machine.trouble(report.text), records=report.records)
         try:
             return self._masked(checkout.finish(report))
         except Exception as error:  # noqa: BLE001 - see above
@@ -152,12 +156,15 @@ class Execution:
                 return error.report
             case MeshError() if is_transient(error) and self.connection.stopping.is_set():
                 return Report(Outcome.INTERRUPTED)
+            case machine.MachineTrouble():
+                return machine.trouble(error.message)
             case MeshError():
                 return Report(Outcome.TASK_FAILED, error.message)
             case OSError():
                 # A missing program, a full disk, or too many processes or open files.
                 subject = f"{error.filename}: " if error.filename else ""
-                return Report(Outcome.WORKER_FAILED, f"{subject}{error.strerror or error}")
+                report = machine.trouble(f"{subject}{error.strerror or error}")
+                return evolve(report, fault=None) if machine.could_be_the_tasks(error) else report
             case _:
                 return Report(Outcome.TASK_FAILED, f"{type(error).__name__}: {error}")
 

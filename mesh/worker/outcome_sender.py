@@ -183,6 +183,8 @@ class OutcomeSender:
         except MeshError as error:
             if is_transient(error):
                 raise
+            if call.operation == "file_upload" and spool.may_pass(error):
+                self.connection.upload_later(call.arguments)
             self.connection.echo(f"{self.assignment.task['short']}: {error.message}")
             return error
         return None

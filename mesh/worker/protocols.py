@@ -53,9 +53,9 @@ class Outcome(Enum):
 
 class Fault(Enum):
     """
-    A coding agent problem that is not the task's fault, such as an exhausted quota.
+    A problem that cannot be the task's fault, such as an exhausted quota or a full disk.
 
-    It makes `mesh work --until-empty` exit with code 7.
+    It never uses an attempt, and makes `mesh work --until-empty` exit with code 7.
     """
 
     QUOTA = auto()
@@ -64,6 +64,14 @@ class Fault(Enum):
     CAPACITY = auto()
     #: The provider does not know the model.
     MODEL = auto()
+    #: The agent cannot connect to its provider.
+    NETWORK = auto()
+    #: The machine could not start the command, or not keep its work.
+    MACHINE = auto()
+
+    @property
+    def is_often_brief(self) -> bool:
+        return self in {Fault.CAPACITY, Fault.NETWORK, Fault.MACHINE}
 
 
 @frozen
@@ -142,6 +150,9 @@ class Client(Protocol):
 
     def echo(self, line: str) -> None:
         """Print a line to the standard output of `mesh work`."""
+
+    def upload_later(self, upload: Mapping[str, Any]) -> None:
+        """Keep the arguments of a `file_upload` that has failed, to be sent again."""
 
 
 @frozen
@@ -255,3 +266,6 @@ class Workspace(Protocol):
         """The arguments of `change_begin` but for the task; empty if `prepare` does not call it."""
 
     def prepare(self, assignment: Assignment) -> Checkout: ...
+
+    def tidy(self, client: Client) -> None:
+        """Remove what killed workers have left. Called at the start, and then periodically."""

@@ -44,6 +44,8 @@ _TICK_S: Final = 0.2
 #: How long a shutdown waits for idle jobs, and for the lander.
 _SHUTDOWN_S_MAX: Final = 3.0
 _SKIPPED_MAX: Final = 256
+#: How often leftovers are removed, and evidence that could not be stored is sent again.
+UPKEEP_S: Final = 60.0
 
 _COUNTED_AS: Final = {
     Outcome.DONE: "done",
@@ -59,6 +61,8 @@ _REMEDIES: Final = {
     Fault.LOGIN: "check the agent's login or API key, then start the worker again",
     Fault.CAPACITY: "start the worker again later, or with another --model",
     Fault.MODEL: "name a model that the agent's provider offers: --model NAME",
+    Fault.NETWORK: "check that the agent can reach its provider, then start the worker again",
+    Fault.MACHINE: "correct this on the worker's machine, then start the worker again",
 }
 
 
@@ -120,6 +124,8 @@ class Worker:
         os.environ[WORKER_MARKER] = self.connection.session
         self.toolkit.watchdog.guard(self.connection.session)
         try:
+            self._tidy()
+            self._start(self._keep_tidying)
             threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
             if self.landing is not None:
                 self._start(partial(self._keep_landing, self.landing))
@@ -147,6 +153,17 @@ class Worker:
         """End the worker with *error*, once the running attempts have finished."""
         self.failure = self.failure or error
         self._closing.set()
+
+    def _keep_tidying(self) -> None:
+        while not self._closing.wait(UPKEEP_S):
+            self._tidy()
+
+    def _tidy(self) -> None:
+        self.connection.send_uploads()
+        try:
+            self.toolkit.workspace.tidy(self.connection)
+        except (MeshError, OSError) as error:
+            self.connection.note(f"leftovers cannot be removed: {error}")
 
     # -- the main thread ------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from attrs import field, frozen
 
-from mesh.worker.protocols import Assignment, Report
+from mesh.worker.protocols import Assignment, Client, Report
 
 
 @frozen
@@ -27,6 +27,9 @@ class SharedFolder:
 
     def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002
         return self
+
+    def tidy(self, client: Client) -> None:
+        pass
 
     def checkpoint(self) -> None:
         pass

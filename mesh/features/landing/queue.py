@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final
+
+import trio
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
@@ -52,6 +56,7 @@ from mesh.operations.args import (
     LandingReleaseArgs,
 )
 from mesh.operations.context import Context
+from mesh.storage import spool
 from mesh.worknode.delivery import DELIVERED, Delivery
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
@@ -177,6 +182,10 @@ async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
                 await perform_all(context, [("file_upload", dict(args["upload"]))])
             except MeshError as error:
                 context.warn(f"the check's output could not be attached: {error.message}")
+                if spool.may_pass(error):
+                    save = partial(spool.save_upload, context.node.home.path, dict(args["upload"]))
+                    with suppress(OSError):
+                        await trio.to_thread.run_sync(save)
             await context.node.settled()
         _require_landing(context, task_id, args["delivered"])
         await stops.require_not_stopped(context, task_id)

@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 import trio
 from attrs import evolve
 
-from capability.ids import WorknodeId
+from capability.ids import WorknodeId, session_id
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, Unavailable, Unknown
@@ -39,6 +39,8 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.replica.write.grants import revoked_by
+from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.worknode.gates import lineage
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes
@@ -148,6 +150,7 @@ class _Waiter:
     async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
         """Search once, and claim the best task that can be claimed."""
         node = self.context.node
+        _require_not_revoked(self.context)
         await refresh_backlog(node, TimeSlices(node))
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
@@ -205,6 +208,13 @@ class _Waiter:
             await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
+
+
+def _require_not_revoked(context: Context) -> None:
+    """Raise Denied for a worker that would otherwise wait, or pass over every task, for ever."""
+    replica = context.node.replica
+    if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
+        raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
 
 
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:

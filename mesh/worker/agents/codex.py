@@ -16,6 +16,8 @@ from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcrip
 _RESET: Final = re.compile(
     r"try again at (?:(\w{3})\w* (\d{1,2})\w\w, (\d{4}) )?(\d{1,2}:\d\d [AP]M)", re.IGNORECASE
 )
+#: Unlike "Reconnecting... 1/5", this is repeated without a limit.
+_RECONNECTING: Final = re.compile(r"Reconnecting\W+(?![\W\d])")
 _SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-sandbox")
 
 
@@ -54,7 +56,17 @@ def _sandbox(launch: Launch) -> list[str]:
     return ["--config", 'default_permissions="mesh"', "--config", profile]
 
 
+def _read_connection(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    match event:
+        case {"type": "error", "message": str(message)} if _RECONNECTING.match(message):
+            transcript.retrying = message
+            transcript.reconnections += 1
+        case {"item": {"type": kind}} if kind != "error":
+            transcript.retrying, transcript.has_responded = None, True
+
+
 def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
+    _read_connection(transcript, event)
     # Events and items of the type "error" are retries and warnings; only `turn.failed` is final.
     match event:
         case {"type": "thread.started", "thread_id": str(thread)}:

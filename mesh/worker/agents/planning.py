@@ -16,11 +16,16 @@ from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up
 from mesh.worker.agents.prompt import fenced, render, section
-from mesh.worker.agents.reading import ReadingCheckout, folder_notes, repository_at
+from mesh.worker.agents.reading import (
+    ReadingCheckout,
+    folder_notes,
+    remove_checkouts,
+    repository_at,
+)
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
-from mesh.worker.protocols import Assignment, Checkout, Outcome, Report, Workspace
+from mesh.worker.protocols import Assignment, Checkout, Client, Outcome, Report, Workspace
 
 if TYPE_CHECKING:
     from mesh.features.tasks.breakdown import Planning
@@ -111,6 +116,10 @@ class PlanningWorkspace:
     @property
     def begin_arguments(self) -> Mapping[str, Any]:
         return self.others.begin_arguments
+
+    def tidy(self, client: Client) -> None:
+        self.others.tidy(client)
+        remove_checkouts(self.folder)
 
     def prepare(self, assignment: Assignment) -> Checkout:
         task: Mapping[str, Any] = assignment.task

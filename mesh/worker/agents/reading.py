@@ -11,6 +11,7 @@ from attrs import field, frozen
 
 from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
+from mesh.worker.git import leftovers
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Report
@@ -48,6 +49,12 @@ def repository_at(folder: Path) -> Repository | None:
     with suppress(LocalError):
         return Repository.open(folder)
     return None
+
+
+def remove_checkouts(folder: Path) -> None:
+    """Remove the temporary checkouts that killed workers have left in the clone at *folder*."""
+    if (repository := repository_at(folder)) is not None:
+        leftovers.remove_checks(repository)
 
 
 def folder_notes(commit: str | None, folder: Path) -> str:

@@ -17,7 +17,12 @@ from mesh.observe.masking import Masker
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.agents.jobs import Incomplete, no_verdict
 from mesh.worker.agents.prompt import fenced, item, render, section
-from mesh.worker.agents.reading import ReadingCheckout, folder_notes, repository_at
+from mesh.worker.agents.reading import (
+    ReadingCheckout,
+    folder_notes,
+    remove_checkouts,
+    repository_at,
+)
 from mesh.worker.agents.verdict import find_verdict
 from mesh.worker.code_metrics import is_measured
 from mesh.worker.gates import run_gates
@@ -27,7 +32,8 @@ from mesh.worker.git.process import is_commit_id, valid_unicode
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.transports import fetch_delivery
 from mesh.worker.git.workspace import SKIP_S, SKIP_S_MAX
-from mesh.worker.protocols import Abort, Assignment, Call, Outcome, Report
+from mesh.worker.machine import MachineTrouble
+from mesh.worker.protocols import Abort, Assignment, Call, Client, Outcome, Report
 
 if TYPE_CHECKING:
     from mesh.features.tasks.review import GateCheck
@@ -93,6 +99,9 @@ class ReviewWorkspace:
     def begin_arguments(self) -> Mapping[str, Any]:
         return {}
 
+    def tidy(self, client: Client) -> None:  # noqa: ARG002
+        remove_checkouts(self.folder)
+
     def prepare(self, assignment: Assignment) -> ReadingCheckout:
         client, repository = assignment.client, repository_at(self.folder)
         info = client.call("gate_check", {"node": assignment.task["id"]})
@@ -104,6 +113,8 @@ class ReviewWorkspace:
             if commit is not None:
                 _obtain(repository, assignment, info["id"], commit)
             findings = self._measure(info)
+        except MachineTrouble:
+            raise
         except Unavailable as error:
             skip_s = min(SKIP_S * assignment.attempt, SKIP_S_MAX)
             later = Report(Outcome.DEFERRED, error.message, retry_after_s=0, skip_s=skip_s)

@@ -77,16 +77,20 @@ class AgentRun:
         self._started_s = self.clock()
 
     def feed(self, stream: Stream, text: str) -> None:
+        transcript, reconnections = self.transcript, self.transcript.reconnections
         self._read(stream, text)
-        transcript = self.transcript
+        # The silence of an agent that reports each try may be a model that thinks.
+        may_be_back = 0 < reconnections == transcript.reconnections
         if transcript.is_fatal and transcript.error is not None:
             raise Abort(self._error_report(transcript.error))
         if transcript.retrying is None:
             self._retrying_since_s = None
         elif self._retrying_since_s is None:
             self._retrying_since_s = self.clock()
-        elif self.clock() - self._retrying_since_s > (
-            RETRY_S_MAX if transcript.input_tokens else FIRST_RETRY_S_MAX
+        elif not may_be_back and self.clock() - self._retrying_since_s > (
+            RETRY_S_MAX
+            if transcript.input_tokens or transcript.has_responded
+            else FIRST_RETRY_S_MAX
         ):
             error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
             # Only outages and rate limits are retried.
@@ -194,7 +198,7 @@ class AgentRun:
             # It has not begun, so the cause is its login, its settings or its arguments.
             cause = match[0] if (match := _UP_TO_ERROR.match(output)) else output
             reason = f"{label}: {cause}" if cause else label
-            return Report(Outcome.WORKER_FAILED, reason, AgentError(output).fault)
+            return Report(Outcome.WORKER_FAILED, reason, AgentError(output).fault or Fault.MACHINE)
         return Report(Outcome.TASK_FAILED, f"{label}: {output}" if output else label)
 
     def _error_report(self, error: AgentError) -> Report:

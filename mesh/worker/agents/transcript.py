@@ -31,9 +31,9 @@ _MODEL: Final = re.compile(
     r"|(?:unknown|invalid|unsupported) model",
     re.IGNORECASE,
 )
-_OUTAGE: Final = re.compile(
-    r"unable to connect|connection (?:error|refused|failed)|fetch failed|stream disconnected"
-    r"|error sending request",
+_NETWORK: Final = re.compile(
+    r"unable to connect|connection (?:error|refused|failed)|fetch failed|error sending request"
+    r"|waiting for network",
     re.IGNORECASE,
 )
 _STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IGNORECASE)
@@ -58,12 +58,14 @@ class AgentError:
             return Fault.QUOTA
         if status == 404 or _MODEL.search(self.message):
             return Fault.MODEL
-        return Fault.LOGIN if status == 403 or _LOGIN.search(self.message) else None
+        if status == 403 or _LOGIN.search(self.message):
+            return Fault.LOGIN
+        return Fault.NETWORK if _NETWORK.search(self.message) else None
 
     @property
     def is_outage(self) -> bool:
-        """Whether this error shows that the model provider is down or unreachable."""
-        return (self._status or 0) >= 500 or _OUTAGE.search(self.message) is not None
+        """Whether this error shows that the provider has failed, which a task might cause."""
+        return (self._status or 0) >= 500 or "stream disconnected" in self.message.lower()
 
     @property
     def _status(self) -> int | None:
@@ -83,6 +85,8 @@ class Transcript:
         refusals: The tools that it was not allowed to use.
         reset_at_s: When its exhausted quota resets, in Unix seconds.
         retrying: The error of a request that it is silently waiting to repeat.
+        reconnections: How often it has said that it still waits for the network.
+        has_responded: Whether the model has, for agents that count tokens only at the end.
         has_ended: Whether it has reported the regular end of its turn.
         is_fatal: Whether it keeps retrying `error`, which will not go away soon.
     """
@@ -98,6 +102,8 @@ class Transcript:
     error: AgentError | None = None
     reset_at_s: float | None = None
     retrying: str | None = None
+    reconnections: int = 0
+    has_responded: bool = False
     has_ended: bool = False
     is_fatal: bool = False
     #: The message or step that was counted last, for agents that repeat its usage.

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError, Unavailable
+from mesh.worker.git import leftovers
 from mesh.worker.git.pre_push import PrePush
 from mesh.worker.git.process import MECHANICAL, is_commit_id
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, ChangeRefused, NoLander
@@ -286,8 +287,11 @@ class BundleRemote:
                 ) from error
             # No reference is written: the name inside a bundle is whatever its author chose.
             options = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
-            fetched = self.repository.git.succeeds("fetch", *options, path, _reference(commit))
-        return fetched and self.repository.has(commit)
+            arguments = ("fetch", *options, path, _reference(commit))
+            fetched = leftovers.fetching(
+                self.repository, lambda: self.repository.git.run(*arguments)
+            )
+        return not fetched.code and self.repository.has(commit)
 
 
 def uses_lfs(repository: Repository, commit: str) -> bool:

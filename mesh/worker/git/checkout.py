@@ -13,6 +13,7 @@ from attrs import define, evolve, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.operations.arguments import ITEMS_MAX
+from mesh.worker import machine
 from mesh.worker.git import completeness, conflicts, evidence, local_files, publishing
 from mesh.worker.git.change import Change, bases_of, below, tips_of
 from mesh.worker.git.checkpoints import Checkpoints
@@ -25,6 +26,8 @@ from mesh.worker.protocols import Assignment, Call, Outcome, Report
 #: `WORKED/TASK` is the commit that this clone last recorded on a task.
 WORKED: Final = "refs/mesh/worked"
 _NOTES_CHARACTERS_MAX: Final = 3_000
+#: The outcomes that a machine in trouble cannot be trusted with.
+_JUDGED: Final = (Outcome.DONE, Outcome.TASK_FAILED)
 
 
 def target_reference(remote: Remote) -> str:
@@ -97,9 +100,11 @@ class GitCheckout:
             self._is_finished = True
             try:
                 return self._finish(report)
-            except (GitError, OSError) as error:
+            except (GitError, machine.MachineTrouble, OSError) as error:
                 # The next attempt on this machine commits what is in the folder.
                 text = f"the work could not be committed and stays in {self.folder}: {error}"
+                if machine.is_trouble(error) and report.outcome in _JUDGED:
+                    return evolve(machine.trouble(text), records=report.records)
                 outcome = (
                     Outcome.WORKER_FAILED if report.outcome is Outcome.DONE else report.outcome
                 )

@@ -5,18 +5,17 @@ from __future__ import annotations
 import base64
 import tempfile
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 from typing import Final
 
 from mesh.core.errors import MeshError
+from mesh.storage import spool
+from mesh.worker import uploads
 from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.shell import ShellResult, mask
 
 #: A longer patch is cut off at the end of a line.
 PATCH_BYTES_MAX: Final = 1024 * 1024
-#: A longer text is attached by its path, in a call and an entry of its own.
-_UPLOAD_BYTES_MAX: Final = 256 * 1024
 #: The same format whatever the user's settings, and without running their diff programs.
 PATCH_OPTIONS: Final = ("diff-tree", "-r", "--patch", "--find-renames", "--no-ext-diff")
 
@@ -43,7 +42,7 @@ def patch_uploads(
     if len(patch) > PATCH_BYTES_MAX:
         patch, meta["truncated"] = patch[: patch.rfind(b"\n", 0, PATCH_BYTES_MAX) + 1], "yes"
     text = mask(patch.decode(errors="replace"))
-    return _uploads(repository, client, task, "change.patch", text, meta=meta)
+    return _uploads(client, task, "change.patch", text, meta=meta)
 
 
 def check_uploads(
@@ -53,36 +52,29 @@ def check_uploads(
     if not is_shared(repository):
         return ()
     meta = {"commit": commit, "command": mask(check.command)[:1_000], "code": str(check.code)}
-    return _uploads(repository, client, task, "check.log", check.output, meta=meta)
+    return _uploads(client, task, "check.log", check.output, meta=meta)
 
 
 def _uploads(
-    repository: Repository,
-    client: Client,
-    task: str,
-    name: str,
-    text: str,
-    *,
-    meta: Mapping[str, str],
+    client: Client, task: str, name: str, text: str, *, meta: Mapping[str, str]
 ) -> tuple[Call, ...]:
     """Return the call that attaches *text*, or attach it now if it is too long for that."""
-    role, content = "patch" if name.endswith(".patch") else "check", text.encode()
-    pairs = as_pairs(meta)
+    role = "patch" if name.endswith(".patch") else "check"
+    content, pairs = base64.b64encode(text.encode()).decode(), as_pairs(meta)
     file = {"node": task, "name": name, "role": role, "media_type": "text/plain", "meta": pairs}
-    if len(content) <= _UPLOAD_BYTES_MAX:
-        return (Call("file_upload", {**file, "content": base64.b64encode(content).decode()}),)
-    with tempfile.TemporaryDirectory(dir=repository.state) as folder:
-        path = Path(folder) / name
-        path.write_bytes(content)
-        send(client, [Call("attach", {**file, "files": [str(path)]})])
+    calls = (Call("file_upload", {**file, "content": content}),)
+    if len(content) <= uploads.CONTENT_CHARACTERS_MAX:
+        return calls
+    send(client, calls)
     return ()
 
 
 def send(client: Client, calls: Iterable[Call]) -> None:
-    """Attach files now. A failure is only reported."""
-    for call in calls:
+    """Attach files now, or else later if the cause may pass. A failure is only reported."""
+    for upload in (call.arguments for call in calls):
         try:
-            client.call_once(call.operation, call.arguments)
-        except MeshError as error:
-            name, task = call.arguments["name"], call.arguments["node"]
-            client.echo(f"could not attach {name} to {task[:8]}: {error.message}")
+            uploads.send(client.call_once, upload)
+        except (MeshError, OSError) as error:
+            if spool.may_pass(error):
+                client.upload_later(upload)
+            client.echo(f"could not attach {upload['name']} to {upload['node'][:8]}: {error}")

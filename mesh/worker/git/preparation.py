@@ -6,11 +6,15 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
 
 from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.shell import Shell, ShellResult
+
+#: Starts the name of a temporary folder whose user holds the clone's lock of the same name.
+THROWAWAY: Final = "mesh-check-locked-"
 
 
 def prepare(worktree: Worktree, shell: Shell, setup: str | None) -> ShellResult | None:
@@ -27,7 +31,10 @@ def prepare(worktree: Worktree, shell: Shell, setup: str | None) -> ShellResult 
 @contextmanager
 def throwaway(repository: Repository, commit: str) -> Iterator[Worktree]:
     """Yield a detached worktree of *commit* outside the user's checkout, and delete it after."""
-    with tempfile.TemporaryDirectory(prefix="mesh-check-") as folder:
+    with (
+        tempfile.TemporaryDirectory(prefix=THROWAWAY, ignore_cleanup_errors=True) as folder,
+        repository.lock(Path(folder).name),
+    ):
         worktree = Worktree(repository, Path(folder).resolve() / repository.top.name)
         try:
             worktree.add(commit)

@@ -13,6 +13,7 @@ from attrs import frozen
 
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.clock import SYSTEM, Clock
+from mesh.worker.git import references
 from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
@@ -140,7 +141,12 @@ class Repository:
         return dict(line.split(" ") for line in listed.split("\n") if line)
 
     def set_reference(self, name: str, commit: str) -> None:
-        self.git(*MECHANICAL, "update-ref", "-m", "mesh", name, commit)
+        arguments = (*MECHANICAL, "update-ref", "-m", "mesh", name, commit)
+        if name.startswith("refs/mesh/"):
+            if self.git.succeeds(*arguments):
+                return
+            references.repair(self, name)
+        self.git(*arguments)
 
     def changed_files(self, base: str, commit: str) -> list[str]:
         return self.git.paths("diff-tree", "-r", "--name-only", "--no-renames", base, commit)

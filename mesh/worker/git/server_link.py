@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import glob
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from attrs import define, field
 
 from mesh.core.errors import Unavailable
-from mesh.worker.git import failures
+from mesh.worker.git import failures, leftovers
 from mesh.worker.git.pre_push import update_line
 from mesh.worker.git.process import NETWORK_S_MAX, Result, valid_unicode
 from mesh.worker.git.remote import CredentialsRefused, Offline
 from mesh.worker.git.repository import Repository
+from mesh.worker.machine import MachineTrouble
 from mesh.worker.shell import mask
 
 #: After a failure the server is left alone for this long, or for a multiple of the time it cost.
@@ -28,7 +30,11 @@ LFS_S_MAX: Final = 600.0
 
 @define
 class ServerLink:
-    """The git remote *via* of a clone. Its methods raise `Offline` or `CredentialsRefused`."""
+    """
+    The git remote *via* of a clone.
+
+    Its methods raise `Offline` or `CredentialsRefused`, or `MachineTrouble` if the cause is here.
+    """
 
     repository: Repository
     via: str
@@ -48,7 +54,11 @@ class ServerLink:
         """Fetch the branches whose names start with one of *prefixes*; there may be none."""
         patterns = [f"+refs/heads/{name}*:{self.tracking(name)}*" for name in prefixes]
         options = ("--quiet", "--prune", "--no-tags", "--no-write-fetch-head")
-        self.require(self._run("fetch", *options, "--no-recurse-submodules", self.via, *patterns))
+        arguments = ("fetch", *options, "--no-recurse-submodules", self.via, *patterns)
+        written = [glob.escape(self.tracking(name)) for name in prefixes]
+        with self.repository.lock("remote"):
+            fetched = leftovers.fetching(self.repository, lambda: self._try(arguments), *written)
+        self.require(fetched)
 
     def default_branch(self) -> str | None:
         listed = self.require(self._run("ls-remote", "--symref", self.via, "HEAD")).output
@@ -102,6 +112,7 @@ class ServerLink:
         """Return *result* if it is a success. Otherwise raise, and leave the server alone."""
         if result.code == 0:
             return result
+        self.repository.git.require_intact(result)
         pause_s, reason = max(RETRY_S, RETRY_FACTOR * cost_s), mask(result.reason)
         if failures.is_about_credentials(result):
             pause_s = max(pause_s, LOGIN_FACTOR * RETRY_S)
@@ -121,14 +132,21 @@ class ServerLink:
     def _run(self, *arguments: str, stdin: str = "", timeout_s: float = NETWORK_S_MAX) -> Result:
         # Concurrent commands in one clone would fail on each other's remote-tracking references.
         with self.repository.lock("remote"):
-            began_s, failure = self.repository.clock.now(), self._failure
-            if failure is not None and began_s < self._retry_at_s:
-                raise type(failure)(failure.message, hint=failure.hint)
-            git = self.repository.git.using(**self.secrets)
-            try:
-                result = git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
-            except Unavailable as error:
-                result = Result(128, "", error.message)
-            if result.code == 128 and not failures.is_refusal(result):
-                self.require(result, self.repository.clock.now() - began_s)
-            return result
+            return self._try(arguments, stdin, timeout_s)
+
+    def _try(
+        self, arguments: Sequence[str], stdin: str = "", timeout_s: float = NETWORK_S_MAX
+    ) -> Result:
+        began_s, failure = self.repository.clock.now(), self._failure
+        if failure is not None and began_s < self._retry_at_s:
+            raise type(failure)(failure.message, hint=failure.hint)
+        git = self.repository.git.using(**self.secrets)
+        try:
+            result = git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
+        except MachineTrouble:
+            raise
+        except Unavailable as error:
+            result = Result(128, "", error.message)
+        if result.code == 128 and not (failures.is_refusal(result) or result.shows_damage):
+            self.require(result, self.repository.clock.now() - began_s)
+        return result

@@ -12,7 +12,7 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.worker.git import completeness, conflicts, local_files
+from mesh.worker.git import completeness, conflicts, local_files, references
 from mesh.worker.git.change import Change
 from mesh.worker.git.conflicts import Unmerged
 from mesh.worker.git.opening import Opening
@@ -77,6 +77,8 @@ class TaskBranch:
     def recover(self) -> None:
         """Commit or set aside whatever an earlier attempt left in the task's git worktree."""
         worktree = self.worktree
+        if worktree.is_half_made():
+            worktree.remove()
         if worktree.is_usable():
             self.opening = Opening.read(worktree)
             self.commit()
@@ -211,10 +213,16 @@ class TaskBranch:
             worktree.remove()
 
     def _unlock(self) -> None:
-        """Remove the locks that a killed git leaves. No command runs in the worktree any more."""
-        if (directory := self.worktree.git_directory()) is not None:
-            for name in ("index.lock", "HEAD.lock"):
-                (directory / name).unlink(missing_ok=True)
+        """Repair what a killed git leaves. No command runs in the worktree any more."""
+        if (directory := self.worktree.git_directory()) is None:
+            return
+        if self.name.startswith("mesh/"):
+            references.unlock(self.repository, f"refs/heads/{self.name}")
+        for lock in directory.glob("*.lock"):
+            lock.unlink(missing_ok=True)
+        if (index := directory / "index").exists() and not index.stat().st_size:
+            index.unlink()
+            self.worktree.git("read-tree", "HEAD")
 
     def _unsaved(self) -> list[str]:
         """

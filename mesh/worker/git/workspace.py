@@ -9,8 +9,9 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from mesh.core.branches import ID_CHARACTERS
-from mesh.core.errors import Unavailable
-from mesh.worker.git import completeness, conflicts, local_files
+from mesh.core.errors import MeshError, Unavailable
+from mesh.worker import machine
+from mesh.worker.git import completeness, conflicts, leftovers, local_files
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import GitCheckout
 from mesh.worker.git.preparation import prepare
@@ -20,7 +21,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
-from mesh.worker.protocols import Abort, Assignment, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment, Client, Outcome, Report
 from mesh.worker.shell import Shell, mask
 
 #: How long this worker passes over a task whose commits it lacks. It doubles up to the limit.
@@ -53,6 +54,8 @@ class GitWorkspace:
     stacks: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, float] = field(factory=dict)
+    #: The ended tasks whose worktrees stay, because they hold work that no branch has.
+    _kept: set[str] = field(factory=set)
 
     @property
     def task_filter(self) -> Mapping[str, Any]:
@@ -73,7 +76,10 @@ class GitWorkspace:
         with ExitStack() as resources:
             try:
                 resources.enter_context(self.repository.lock(task[:ID_CHARACTERS], wait=False))
+                leftovers.repair_task(self.repository, task)
                 checkout = self._open(assignment)
+            except machine.MachineTrouble as error:
+                raise Abort(machine.trouble(error.message)) from error
             except Unavailable as error:
                 raise Abort(self._defer(task, error)) from error
             except GitError as error:
@@ -81,6 +87,10 @@ class GitWorkspace:
             self._skipped.pop(task, None)
             checkout.resources = resources.pop_all()
         return checkout
+
+    def tidy(self, client: Client) -> None:
+        leftovers.remove_checks(self.repository)
+        leftovers.remove_ended(self.repository, client, self._kept)
 
     def _defer(self, task: str, error: Unavailable) -> Report:
         """
@@ -111,12 +121,13 @@ class GitWorkspace:
                 client.call("update", {"node": task["id"], "set": [["branch", branch.name]]})
             # An earlier attempt may have moved a submodule to a commit that is not available.
             moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
-            failure = self._set_up(branch, may_fail=bool(unresolved or moved))
+            is_bare = start.earlier is None and change.commit == start.commit
+            failure = self._set_up(branch, may_fail=bool(unresolved or moved), is_bare=is_bare)
             modified = [] if is_reused else completeness.modified_submodules(worktree)
             if modified and branch.opening is not None:
                 branch.mark(evolve(branch.opening, modified=modified))
         except BaseException:
-            with suppress(GitError):
+            with suppress(MeshError, OSError):
                 branch.commit()
                 branch.close()
             raise
@@ -132,12 +143,13 @@ class GitWorkspace:
         change = Change.measure(self.repository, commit, start.foreign)
         return change or Change(self.repository, commit, (commit,), commit)
 
-    def _set_up(self, branch: TaskBranch, *, may_fail: bool) -> str | None:
+    def _set_up(self, branch: TaskBranch, *, may_fail: bool, is_bare: bool) -> str | None:
         """
         Prepare a task's worktree: copy agent settings, update submodules and run --setup.
 
         With *may_fail*, a failure is returned instead of raised: the task's own work may cause it,
-        and the agent must still run to correct that.
+        and the agent must still run to correct that. A worktree that *is_bare* has nothing of
+        this task or its prerequisites, so a failure in it cannot be the task's.
         """
         local_files.copy_in(branch.worktree)
         failed = prepare(branch.worktree, self.shell, self.setup)
@@ -145,6 +157,8 @@ class GitWorkspace:
             return None
         step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
         failure = f"{step} {failed.ending}: {failed.output[-1_000:].strip()}"
+        if is_bare or machine.ran_out_of_space(failed.output, branch.worktree.folder):
+            raise machine.MachineTrouble(failure)
         if not may_fail:
             raise GitError(failure)
         return mask(failure)

@@ -55,6 +55,11 @@ class Worktree:
         directory = self.git_directory()
         return directory is not None and (directory / "index").exists()
 
+    def is_half_made(self) -> bool:
+        """Whether git was killed while it created the worktree, so that no command has run here."""
+        directory = self.git_directory()
+        return directory is not None and (directory / "locked").exists() and not self.is_usable()
+
     def add(self, commit: str, branch: str | None = None) -> None:
         """
         Create the worktree at *commit*, on *branch* (which is set to it) or detached.
@@ -132,6 +137,7 @@ class Worktree:
             return []
         conflicts = self.git.paths("diff", "--name-only", "--diff-filter=U")
         if not conflicts:
+            self.git.require_intact(result)
             raise GitError(f"cannot merge {commit[:12]}: {result.reason}")
         return conflicts
 
@@ -148,7 +154,7 @@ class Worktree:
             sparse = ("--sparse",) if (directory / "info" / "sparse-checkout").exists() else ()
             adding = ("-c", "core.safecrlf=false", "add", "--all", "--ignore-errors", *sparse)
             # Exit code 1 means that something was skipped, such as a nested repository.
-            added = git.run(*MECHANICAL, *adding)
+            added = git.require_intact(git.run(*MECHANICAL, *adding))
             if added.code not in {0, 1}:
                 raise GitError(f"cannot save the files in {self.folder}: {added.reason}")
             return git("write-tree")

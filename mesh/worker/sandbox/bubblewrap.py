@@ -79,10 +79,9 @@ class Bubblewrap(Sandbox):
             *(Mount(path) for path in certificates if path.is_absolute() and path.is_file()),
             *map(Mount, self.policy.readable),
             *(Mount(path, "write") for path in self.policy.writable),
-            *self._accounts(),
         ]
 
-    def _accounts(self) -> list[Mount]:
+    def _accounts(self, room: Room) -> list[Mount]:
         """Return account files that name the user, even one from a directory service."""
         user, group = (_USER, _USER) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
         name = os.environ.get("USER") or "user"
@@ -91,8 +90,8 @@ class Bubblewrap(Sandbox):
         for file, line in lines.items():
             with suppress(OSError):
                 others = Path("/etc", file).read_bytes()
-                (self._files / file).write_bytes(os.fsencode(f"{name}:x:{line}\n") + others)
-                found.append(Mount(Path("/etc", file).resolve(), source=self._files / file))
+                (room.files / file).write_bytes(os.fsencode(f"{name}:x:{line}\n") + others)
+                found.append(Mount(Path("/etc", file).resolve(), source=room.files / file))
         return found
 
     def git_cell(
@@ -128,7 +127,11 @@ class Bubblewrap(Sandbox):
         home, private, login = Path.home(), room.files / "home", self.policy.login
         private.mkdir()
         # The command could have replaced a path in its folder with a link to anywhere.
-        base = [*self._base, *map(Mount, self.policy.scripts if room.seat else ())]
+        base = [
+            *self._base,
+            *self._accounts(room),
+            *map(Mount, self.policy.scripts if room.seat else ()),
+        ]
         found = [mount for mount in base if not f"{mount.path}/".startswith(f"{room.top}/")]
         found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
         found.append(Mount(home / ".cache", "write", room.cache()))

@@ -88,9 +88,18 @@ class Sandbox(Confinement, ABC):
     _files: Path = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._make_folder()
+
+    def _make_folder(self) -> None:
         # Not TMPDIR, which may be too long for the path of a socket.
         self._files = Path(tempfile.mkdtemp(prefix="mesh-sandbox-", dir="/tmp")).resolve()
         self._watchdog.delete_at_end(self._files)
+
+    def _new_room_folder(self) -> Path:
+        # Systems delete idle folders in /tmp, after which another user could take the old name.
+        if not (os.path.lexists(self._files) and self._files.lstat().st_uid == os.geteuid()):
+            self._make_folder()
+        return Path(tempfile.mkdtemp(prefix="", dir=self._files))
 
     def close(self) -> None:
         self._watchdog.close()
@@ -131,7 +140,7 @@ class Sandbox(Confinement, ABC):
         """Prepare a cell's folder, socket and proxy. Raises Precondition for too wide a folder."""
         folder = folder.resolve()
         with ExitStack() as resources:
-            files = Path(tempfile.mkdtemp(prefix="", dir=self._files))
+            files = self._new_room_folder()
             resources.callback(delete_folder, files)
             relay = resources.enter_context(closing(Relay()))
             proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None))

@@ -174,3 +174,35 @@ def test_any_value_in_any_event_gives_a_valid_report(path: Path, value: Any, dat
     for call in report.records:
         arguments = {name: value for name, value in call.arguments.items() if value is not None}
         assert check(OPERATIONS[call.operation].arguments, arguments)["attempt"] == 1
+
+
+def codex_event(**event: object) -> str:
+    return json.dumps(event) + "\n"
+
+
+RECONNECTING = codex_event(
+    type="error",
+    message="Reconnecting... waiting for network (Connection failed: error sending request)",
+)
+
+
+def test_codex_is_ended_when_it_only_reconnects():
+    now_s = 0.0
+    run = start("codex", clock=lambda: now_s)
+    run.feed("stdout", RECONNECTING)
+    now_s += FIRST_RETRY_S_MAX + 1
+    with pytest.raises(Abort) as caught:
+        run.feed("stdout", RECONNECTING)
+    assert caught.value.report.fault is Fault.NETWORK
+
+
+def test_codex_may_think_after_it_has_reconnected_and_wait_longer_in_mid_turn():
+    now_s = 0.0
+    run = start("codex", clock=lambda: now_s)
+    item = codex_event(type="item.completed", item={"type": "reasoning"})
+    for pause_s, text in ((0, RECONNECTING), (600, ""), (0, item), *[(40, RECONNECTING)] * 3):
+        now_s += pause_s
+        run.feed("stdout", text)
+    now_s += 40
+    with pytest.raises(Abort):
+        run.feed("stdout", RECONNECTING)

@@ -146,6 +146,7 @@ class Client:
     session: str
     lines: list[str] = field(factory=list)
     clock: Clock = SYSTEM
+    waiting: list[Mapping[str, Any]] = field(factory=list)
 
     def call(self, operation: str, arguments: Mapping[str, Any]) -> Any:
         sent = {name: value for name, value in arguments.items() if value is not None}
@@ -157,6 +158,9 @@ class Client:
 
     def echo(self, line: str) -> None:
         self.lines.append(line)
+
+    def upload_later(self, upload: Mapping[str, Any]) -> None:
+        self.waiting.append(upload)
 
     def new(self, title: str, **arguments: Any) -> str:
         return str(self.call("create", {"title": title, **arguments})["id"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -175,3 +176,10 @@ def test_naming_a_file_in_a_command_does_not_show_it(site):
     (site.home / "private").write_text("secret")
     result = site.confine().run(("cat", str(site.home / "private")), site.clone)
     assert result.has_failed and "secret" not in result.output
+
+
+def test_a_temporary_folder_that_the_system_has_deleted_is_made_again(site):
+    shell, worktree = site.confine(), site.worktree()
+    user = run(shell, "id -un", worktree)
+    shutil.rmtree(confinement.current()._files)
+    assert run(shell, "id -un", worktree) == user

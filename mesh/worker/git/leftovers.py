@@ -1,0 +1,129 @@
+"""
+Removing the worktrees that killed workers have left in a clone.
+
+A worktree is a leftover if nobody holds the lock under which it is used. The user's own worktrees,
+and folders that hold work which no branch has, are never removed.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
+from mesh.core.errors import NotFound
+from mesh.worker.git import references
+from mesh.worker.git.preparation import THROWAWAY
+from mesh.worker.git.process import GitError, Result
+from mesh.worker.git.repository import WORKTREES, Busy, Repository
+from mesh.worker.git.task_branch import TaskBranch
+from mesh.worker.git.worktree import Worktree
+from mesh.worker.protocols import Client
+from mesh.worker.watchdog import delete_folder
+
+_TASK: Final = re.compile(rf"[a-z2-7]{{{ID_CHARACTERS}}}")
+_ENDED: Final = ("done", "cancelled", "failed")
+
+
+def repair_task(repository: Repository, task: str) -> None:
+    """Repair what git needs to work on *task*, whose lock the caller holds."""
+    short = task[:ID_CHARACTERS]
+    names = (f"refs/heads/mesh/{short}", f"refs/mesh/worked/{short}")
+    references.repair(repository, *names, f"refs/mesh/**/mesh/{short}")
+    if _half_made(repository):
+        with repository.lock("worktrees"):
+            _unregister_half_made(repository)
+
+
+def fetching(repository: Repository, fetch: Callable[[], Result], *written: str) -> Result:
+    """
+    Run *fetch*; if the clone makes it fail, repair the clone and run it once more.
+
+    A fetch reads every reference and every worktree's HEAD, so it also fails while git creates a
+    worktree. It writes the references that start with *written*, whose lock the caller holds.
+    """
+    if not (result := fetch()).shows_damage:
+        return result
+    references.repair(repository, *written)
+    references.restore(repository, "refs/heads/mesh/", "refs/mesh/")
+    with repository.lock("worktrees"):
+        _unregister_half_made(repository)
+        return repository.git.require_intact(fetch())
+
+
+def remove_checks(repository: Repository) -> None:
+    """Remove the worktrees of checks that no longer run, except those that `mesh.keep` keeps."""
+    for _, folder in _registered(repository):
+        is_landers = _is_landers(folder) and not repository.setting("mesh.keep")
+        if is_landers or folder.parent.name.startswith(THROWAWAY):
+            lock = "landing" if is_landers else folder.parent.name
+            with suppress(Busy), repository.lock(lock, wait=False):
+                Worktree(repository, folder).remove()
+                with suppress(OSError):
+                    folder.parent.rmdir()
+
+
+def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None:
+    """Commit and remove the worktrees of tasks that have ended. *kept* collects those that stay."""
+    top = (repository.top / WORKTREES).resolve()
+    folders = {*top.glob("*"), *(folder for _, folder in _registered(repository))}
+    names = {path.name.removesuffix(".removed") for path in folders if path.parent == top}
+    for short in sorted(set(filter(_TASK.fullmatch, names)) - kept):
+        with suppress(Busy, NotFound, GitError):
+            task = client.call_once("show", {"node": short})
+            if task["stage"] not in _ENDED or not task["id"].startswith(short):
+                continue
+            name = task["fields"].get("branch")
+            if not (repository.is_branch_name(name) and name.startswith(prefix_of(task["id"]))):
+                name = branch_of(task["id"], task["title"])
+            with repository.lock(short, wait=False):
+                repair_task(repository, short)
+                branch = TaskBranch(Worktree(repository, top / short), name, task["title"])
+                branch.recover()
+                branch.close()
+            for note in branch.notes:
+                client.echo(f"{short}: {note}")
+            if branch.worktree.folder.exists():
+                kept.add(short)
+
+
+def _registered(repository: Repository) -> Iterator[tuple[Path, Path]]:
+    """Yield each worktree's git directory and folder. Git cannot list them if one is damaged."""
+    for directory in sorted((repository.common / "worktrees").glob("*")):
+        if pointer := _read(directory / "gitdir"):
+            yield directory, (directory / pointer).resolve().parent
+
+
+def _is_landers(folder: Path) -> bool:
+    return folder.parts[-4:-2] == ("worknode-mesh", "checks")
+
+
+def _half_made(repository: Repository) -> list[Path]:
+    """Return the git directories of workers' worktrees that lack what git writes first."""
+    top = (repository.top / WORKTREES).resolve()
+    return [
+        directory
+        for directory, folder in _registered(repository)
+        if (
+            (folder.parent == top and _TASK.fullmatch(folder.name))
+            or folder.parent.name.startswith(THROWAWAY)
+            or _is_landers(folder)
+        )
+        and not (_read(directory / "commondir") and _read(directory / "HEAD").strip("0"))
+    ]
+
+
+def _unregister_half_made(repository: Repository) -> None:
+    for directory in _half_made(repository):
+        delete_folder(directory)
+
+
+def _read(path: Path) -> str:
+    try:
+        return os.fsdecode(path.read_bytes()).strip("\0\n")
+    except (FileNotFoundError, NotADirectoryError):
+        return ""
