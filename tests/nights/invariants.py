@@ -52,7 +52,7 @@ class Judge:
     def before_call(self, machine, name, arguments):
         # A worker and a lander make these calls only after they have tested their set-up.
         self.night.clock.process.has_begun |= (
-            name == "worker_claim" or name == "forge_writer" or "stopped" in arguments
+            name in {"worker_claim", "forge_writer"} or "stopped" in arguments
         )
         calls = arguments["calls"] if name == "worker_finish" else [(name, arguments)]
         for operation, given in calls:
