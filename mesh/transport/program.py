@@ -57,9 +57,14 @@ class Program(trio.abc.Stream):
         return self._process.returncode
 
     @property
+    def error_output(self) -> str:
+        """The end of its error output."""
+        return self._errors.decode(errors="replace")
+
+    @property
     def error(self) -> str:
         """The last two lines of its error output, as one printable line."""
-        lines = self._errors.decode(errors="replace").strip().splitlines()[-2:]
+        lines = self.error_output.strip().splitlines()[-2:]
         text = "".join(c if c.isprintable() else "?" for c in " ".join(lines))
         return text[-_ERROR_CHARACTERS_MAX:] or f"{self._name} ended with status {self.status}"
 

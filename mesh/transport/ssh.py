@@ -12,6 +12,7 @@ the port for the dead login, so the node takes one of the next few until its own
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import socket
 import tempfile
@@ -45,10 +46,21 @@ _OPTIONS: Final = (
     *("ControlMaster=yes", "ControlPersist=no", "ClearAllForwardings=yes", "LogLevel=INFO"),
     *("ForwardAgent=no", "ForwardX11=no", "PermitLocalCommand=no", "RemoteCommand=none"),
 )
+#: How `ssh` ends when a host or jump host turns it away. It has no exit code for that. A host that
+#: refuses an account, such as an expired one, just closes the connection after the key exchange.
+_REFUSAL: Final = re.compile(
+    r"Permission denied \(|Authentication failed|Received disconnect from"
+    r"|\A(?!.*_exchange_identification).*Connection closed by (?!UNKNOWN)",
+    re.DOTALL,
+)
 #: Runs its arguments until standard input closes, so that a killed node leaves no login behind.
 _UNTIL_EOF: Final = 'exec 3<&0; (read _ <&3; kill 0) >/dev/null 2>&1 & exec "$@" 3<&-'
 
 Accept = Callable[[trio.SocketStream], Awaitable[object]]
+
+
+class _Refused(DialError):
+    """The host was reached, and has refused the login."""
 
 
 def relay_port(node_key: bytes) -> int:
@@ -104,32 +116,38 @@ class Login:
 
     async def resolve_alias(self) -> None:
         """Find the host's real name in the user's SSH configuration, without connecting."""
+        values = await self._configuration()
+        port = int(text) if (text := values.get("port", "")).isdecimal() else 0
+        found = SshHost(values.get("hostname", ""), self.host.user, 0 if port == 22 else port)
+        self.public = ssh_host(str(found)) or self.host
+
+    async def _configuration(self) -> dict[str, str]:
+        """Return the user's options for the host, with names in lower case."""
         with suppress(OSError), trio.move_on_after(LOGIN_S_MAX):
             words = ["ssh", "-G", *self._destination()]
             done = await trio.run_process(
                 words, capture_stdout=True, capture_stderr=True, check=False
             )
             lines = done.stdout.decode(errors="replace").splitlines()
-            values = dict(line.partition(" ")[::2] for line in lines)
-            port = int(text) if (text := values.get("port", "")).isdecimal() else 0
-            found = SshHost(values.get("hostname", ""), self.host.user, 0 if port == 22 else port)
-            self.public = ssh_host(str(found)) or self.host
+            return dict(line.partition(" ")[::2] for line in lines)
+        return {}
 
     async def run(self) -> None:
         """Log in, and again whenever the login ends, until cancelled."""
         wait_s = 0.5
         while True:
-            began_s = trio.current_time()
+            began_s, is_refused = trio.current_time(), False
             try:
                 await self._log_in()
             except DialError as error:
+                is_refused = isinstance(error, _Refused)
                 self._report(str(error))
             except OSError as error:
                 self._report(describe(error))
             self.tried.set()
             has_lasted = trio.current_time() - began_s > LOGIN_S_MAX
             wait_s = 1.0 if has_lasted else min(2 * wait_s, RETRY_S_MAX)
-            await trio.sleep(REJECTED_RETRY_S if "Permission denied (" in self.problem else wait_s)
+            await trio.sleep(REJECTED_RETRY_S if is_refused else wait_s)
 
     def _report(self, problem: str) -> None:
         if problem != self.problem:
@@ -149,10 +167,13 @@ class Login:
         """Hold one login. Raises DialError when it ends."""
         if shutil.which("ssh") is None:
             raise DialError("`ssh` is not installed, or not on the node's PATH")
+        options = [word for option in _OPTIONS for word in ("-o", option)]
+        # Before OpenSSH 8.7 this option is an error, and `IgnoreUnknown` would replace the user's.
+        if "forkafterauthentication" in await self._configuration():
+            options += ["-o", "ForkAfterAuthentication=no"]
         # Not in the home or $TMPDIR, which may be too long for a socket's path.
         self._folder = Path(tempfile.mkdtemp(prefix="mesh-ssh-", dir="/tmp"))
         control = self._folder / "control"
-        options = [word for option in _OPTIONS for word in ("-o", option)]
         words = ["ssh", "-N", "-T", "-S", str(control), *options, *self._destination()]
         try:
             # A jump host's `ssh` does not inherit BatchMode, and would open a password dialog.
@@ -171,6 +192,8 @@ class Login:
                     await self._hold(master)
                 elif not master.ended.is_set():
                     raise DialError(f"the login took over {LOGIN_S_MAX:g} s")
+                elif _REFUSAL.search(master.error_output):
+                    raise _Refused(master.error)
                 raise DialError(master.error)
         finally:
             self._master, self.port = None, None

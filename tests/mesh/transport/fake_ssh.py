@@ -2,7 +2,8 @@
 A stand-in for `ssh`, whose host is the folder $FAKE_SSH.
 
 A port there is a link to a Unix socket. The file `refuse` makes logins fail with its text, and
-`calls` lists every run. Without options, it is a dial command for the loopback port named last.
+`calls` lists every run. `config` has further output for `-G`. Without options, it is a dial
+command for the loopback port named last.
 """
 
 import os
@@ -32,6 +33,7 @@ def main(words):
     value = dict(pairwise(words))
     if "-G" in words:
         print("hostname", "relay.test" if words[-1] == "alias" else words[-1])
+        print(Path("config").read_text() if Path("config").exists() else "")
     elif "-N" in words:
         if Path("refuse").exists():
             sys.exit(Path("refuse").read_text())

@@ -20,6 +20,7 @@ from mesh.transport.routes import open_routes
 from tests.crash.homes import converge, found_mesh, signer_of, ticket_of
 from tests.worst.homes import LOOPBACK, until, write
 
+CLOSED_EARLY = "kex_exchange_identification: Connection closed by remote host"
 RELAY = "ssh://relay.test"
 
 
@@ -146,7 +147,16 @@ async def test_port_held_by_a_dead_login_is_passed_over_and_regained(tmp_path, h
 
 
 @pytest.mark.parametrize(
-    ("error", "logins"), [("Connection timed out", 2), ("Permission denied (publickey).", 1)]
+    ("error", "logins"),
+    # The texts are those of OpenSSH 9.2.
+    [
+        ("Connection timed out", 2),
+        (f"{CLOSED_EARLY}\nConnection closed by 10.0.0.1 port 22", 2),
+        ("Permission denied (publickey).", 1),
+        ("Received disconnect from 10.0.0.1 port 22:2: Too many authentication failures", 1),
+        ("Connection closed by 10.0.0.1 port 22", 1),
+        (f"Permission denied (publickey).\n{CLOSED_EARLY}\nConnection closed by UNKNOWN", 1),
+    ],
 )
 async def test_failed_login_is_reported_and_retried_unless_rejected(
     tmp_path, host, monkeypatch, error, logins
@@ -154,13 +164,22 @@ async def test_failed_login_is_reported_and_retried_unless_rejected(
     monkeypatch.setattr(ssh, "RETRY_S_MAX", 0.05)
     (host / "refuse").write_text(f"\x1b[2J{error}")
     async with up(found_mesh(tmp_path / "a"), RELAY) as node:
-        assert node.status()["tunnels"][0]["problem"] == f"?[2J{error}"
+        assert node.status()["tunnels"][0]["problem"] == " ".join(f"?[2J{error}".split("\n")[-2:])
         (host / "refuse").unlink()
         if logins > 1:
             await until(lambda: not node.status()["tunnels"][0]["problem"], "a login")
         else:
             await trio.sleep(0.5)
             assert sum(call.startswith("-N") for call in calls(host)) == 1
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+async def test_login_stays_in_the_foreground_if_ssh_could_fork(tmp_path, host, is_known):
+    (host / "config").write_text("forkafterauthentication yes" if is_known else "")
+    async with up(found_mesh(tmp_path / "a"), RELAY):
+        (login,) = (call for call in calls(host) if call.startswith("-N"))
+    assert "ControlPersist=no" in login
+    assert ("ForkAfterAuthentication=no" in login) == is_known
 
 
 async def test_missing_ssh_is_reported(tmp_path, host):
