@@ -18,7 +18,7 @@ from cli.parsing.addresses import HTTP, HTTP_DEFAULT, LISTEN, LISTEN_DEFAULT, PE
 from cli.parsing.options import command
 from cli.parsing.parameter_types import RegionType, SecondsType
 from mesh.core.addresses import CONNECTING, is_ssh
-from mesh.core.errors import LocalError, Unknown
+from mesh.core.errors import LocalError, MeshError, Unknown
 from mesh.core.limits import BEAT_MS, BEAT_MS_MIN
 
 #: How long `mesh up` waits to report on the tunnels.
@@ -229,6 +229,10 @@ def down(app: App) -> None:
         return bool(data["was_running"])
 
     if not request_stop() and spawn.wait_until_stopped(home, spawn.START_S_MAX, request_stop):
+        # `mesh health` fails for as long as the socket of a killed node is there.
+        with contextlib.suppress(MeshError), home.lock():
+            if (stale := home.find_socket()) is not None:
+                stale.unlink(missing_ok=True)
         app.done(data, "the node was not running")
         return
 

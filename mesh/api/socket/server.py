@@ -43,14 +43,15 @@ def bind_socket(home: Home) -> Iterator[socket.socket]:
     """
     Bind the node's Unix socket with mode 0600, and remove it when the block ends.
 
+    After an error it stays, as after a kill, which is how `mesh health` knows of a crash.
     The caller must hold the lock on *home*. Raises StorageError if the socket cannot be created.
     """
-    with _bound(home.prepare_socket_folder()) as listener:
+    with _bound(home.prepare_socket_folder(), outlasts_errors=True) as listener:
         yield listener
 
 
 @contextmanager
-def _bound(path: Path) -> Iterator[socket.socket]:
+def _bound(path: Path, *, outlasts_errors: bool = False) -> Iterator[socket.socket]:
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     stat = None
     try:
@@ -64,6 +65,9 @@ def _bound(path: Path) -> Iterator[socket.socket]:
         listener.listen(_BACKLOG)
         stat = path.lstat()
         yield listener
+    except Exception:
+        stat = None if outlasts_errors else stat
+        raise
     finally:
         listener.close()
         # If the home was replaced, the path now belongs to another node.

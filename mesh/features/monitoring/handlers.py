@@ -11,6 +11,7 @@ from capability.ids import WorknodeId
 from mesh.core.errors import MeshError, NotFound
 from mesh.features.files.log_reader import LogChunk, LogSource, read_log
 from mesh.features.index.service import ready_index
+from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.features.processes.handlers import is_process, output_of
@@ -48,6 +49,10 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     for check in CHECKS:
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)
+        # A node removes its socket when it stops in good order.
+        if check.name == "node" and not context.is_running and context.node.home.find_socket():
+            remedy = f"see {context.node.home.log_path}, then run mesh up; or run mesh down"
+            problems = [Problem("", "the node was killed or has crashed", remedy)]
         results.append(
             {
                 "check": check.name,

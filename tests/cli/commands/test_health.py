@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 import socket
 import time
 import urllib.error
@@ -11,7 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from mesh.observe.processes import identity, is_running
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.cli.test_files import wait_until
 
 
 def _free_port() -> int:
@@ -77,3 +81,14 @@ def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Pat
     # The check is not critical, so the node is healthy.
     run = founded.run("health")
     assert run.returncode == 0 and "BAD  processes" in run.stdout
+
+
+def test_health_fails_for_a_killed_node_until_it_is_stopped(founded: Machine) -> None:
+    founded.ok("up", *LOOPBACK_ONLY)
+    process = identity(int((founded.home / "node.lock").read_text()))
+    os.kill(process.pid, signal.SIGKILL)
+    wait_until(lambda: not is_running(process))
+    run = founded.run("health")
+    assert run.returncode == 1 and "BAD  node" in run.stdout and "mesh up" in run.stdout
+    founded.ok("down")
+    assert founded.run("health").returncode == 0
