@@ -8,8 +8,9 @@ from crdt.cells import SET
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.workers import UNKNOWN_OUTCOME, ClaimState
-from mesh.core.writes import FinishTask, ReleaseTask
+from mesh.core.writes import FinishTask, ReleaseTask, Write
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
+from mesh.features.tasks.reruns import INTERRUPTED, rerun_writes
 from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -95,16 +96,22 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
             f"you have not claimed task {short_id(replica, task)}",
             hint="see who is working on what: mesh agents",
         )
-    await end_unfinished(context, task)
+    if (rerun := rerun_writes(context, task, INTERRUPTED, holder.attempt)) is not None:
+        await end_unfinished(context, task, *rerun)
+    else:
+        failure = "its worker was stopped again and again while running this task"
+        await end_unfinished(context, task, failure=failure)
     return work_view(context, task)
 
 
-async def end_unfinished(context: Context, task: WorknodeId, *, failure: str | None = None) -> None:
+async def end_unfinished(
+    context: Context, task: WorknodeId, *more: Write, failure: str | None = None
+) -> None:
     """
     End the caller's claim on a task whose run was interrupted, so its outcome is unknown.
 
-    An exclusive task waits for a person to decide. Any other task is released, or recorded as a
-    failed attempt if a *failure* reason is given.
+    An exclusive task waits for a person to decide. Any other task is released with *more*, or
+    recorded as a failed attempt if a *failure* reason is given.
     """
     replica = context.node.replica
     # A claim on a delivery is a review or a landing. It has not run the task.
@@ -116,4 +123,4 @@ async def end_unfinished(context: Context, task: WorknodeId, *, failure: str | N
         write = FinishTask(task, ok=False, account=failure)
         await context.node.submit([write], session=context.session)
     else:
-        await context.node.submit([ReleaseTask(task)], session=context.session)
+        await context.node.submit([ReleaseTask(task), *more], session=context.session)

@@ -8,6 +8,7 @@ results. A session that is not tied to a process keeps its claims until `mesh re
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import cache, partial
@@ -18,9 +19,10 @@ import trio
 import trio.lowlevel
 
 from capability.ids import TRASH, WorknodeId
+from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
-from mesh.core.errors import Denied, MeshError, StorageError
+from mesh.core.errors import Conflict, Denied, MeshError, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
@@ -58,6 +60,15 @@ ENDED_S: Final = 604_800
 TIDY_S: Final = 3_600
 #: Agents archived per pass, so that they fit in one write. The rest wait for the next pass.
 TIDY_MAX: Final = 200
+#: A delivery is held for review once this many landers of one machine have died on it. A guess.
+LANDER_DEATHS_MAX: Final = 5
+
+
+@define
+class _LanderDeaths:
+    """How often a lander has died on each delivery, by task and attempt."""
+
+    counts: Counter[tuple[WorknodeId, int]] = field(factory=Counter)
 
 
 async def run_reaper(node: Node) -> None:
@@ -201,6 +212,23 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
         node.log(Log("info", "session.ended", fields))
         agent = agent_of(node.replica, node.node_key, claim.session)
         await node.submit([SetRegister(agent, *STATUS, "disconnected")])
+        await _hold_if_deadly(context, task, claim)
+
+
+async def _hold_if_deadly(context: Context, task: WorknodeId, claim: Step) -> None:
+    """Take a delivery out of the queue if its check may be what kills each restarted lander."""
+    if (delivery := current_delivery(context.node.replica, task)) is None:
+        return
+    counts, key = context.services.get(_LanderDeaths).counts, (task, delivery.attempt)
+    counts[key] += 1
+    if counts[key] >= LANDER_DEATHS_MAX:
+        reason = (
+            f"a lander on {context.node.name} has died {counts.pop(key)} times while landing it"
+        )
+        # No earlier approval covers a patch of this name.
+        hold = {"node": id_text(task), "reason": reason, "patch": f"claim {claim.attempt}"}
+        with suppress(Conflict):
+            await perform(context, OPERATIONS["landing_hold"], hold)
 
 
 async def _end_overdue(node: Node, task: WorknodeId, claim: Step) -> None:

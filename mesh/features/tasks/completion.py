@@ -19,7 +19,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
-from mesh.features.tasks import breakdown, early_result
+from mesh.features.tasks import breakdown, early_result, reruns
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
@@ -99,8 +99,8 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
                 follow_up["next"] = None
             return {**work_view(context, task_id), **follow_up}
         _reject_unseen_change(context, task_id)
-        if subtasks := _open_subtasks(context, task_id):
-            await _wait_for(context, task_id, subtasks, args["result"])
+        if waiting := _waiting_writes(context, task_id, args["result"]):
+            await context.submit(waiting)
         elif not needs_delivery(context, task_id):
             await _complete(context, task_id, args["result"], args["offline"])
         elif (check := await _deliver(context, task_id, args["result"], change)) is not None:
@@ -159,19 +159,28 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     ]
 
 
-async def _wait_for(
-    context: Context, task_id: WorknodeId, subtasks: list[WorknodeId], result: str | None
-) -> None:
-    """Release a task without using an attempt. It is offered again once *subtasks* have ended."""
-    replica = context.node.replica
+def _waiting_writes(context: Context, task_id: WorknodeId, result: str | None) -> list[Write]:
+    """
+    Return the writes that release a task until its open subtasks have ended, using no attempt.
+
+    There are none if it has no such subtasks, or has waited too often: a script may always add one.
+    """
+    replica, subtasks = context.node.replica, _open_subtasks(context, task_id)
+    claim = subtasks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
+    if not claim:
+        return []
     names = ", ".join(short_id(replica, subtask) for subtask in subtasks[:LISTED_MAX])
+    rerun = reruns.rerun_writes(context, task_id, reruns.SUBTASKS, claim.attempt)
+    if rerun is None:
+        context.warn(f"the task has waited for subtasks too often, and does not wait for {names}")
+        return []
     note = f"This task waited for its subtasks {names}. The result before them: {result or 'none'}"
-    writes: list[Write] = [comment_on(context, task_id, note[:_NOTE_CHARACTERS_MAX])]
+    writes: list[Write] = [comment_on(context, task_id, note[:_NOTE_CHARACTERS_MAX]), *rerun]
     holder = replica.store.task_state(task_id).holder
     if holder is not None and Caller.of(context).has_made(replica, holder):
         writes.append(ReleaseTask(task_id))
-    await context.submit(writes)
     context.warn(f"the task is not done: it is offered again after its open subtasks {names}")
+    return writes
 
 
 def _reject_blocked(context: Context, task_id: WorknodeId) -> None:

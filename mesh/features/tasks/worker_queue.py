@@ -22,6 +22,7 @@ from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
+from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
 from mesh.features.tasks.claim_outcomes import claim_state, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
@@ -43,6 +44,7 @@ from mesh.replica.write.grants import revoked_by
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.worknode.gates import lineage
 from mesh.worknode.resolve import resolve
+from mesh.worknode.task_state import TAKEN_OVER
 from mesh.worknode.text import id_bytes
 
 #: The first in line also polls this often without an event: retries fall due and leases expire.
@@ -57,6 +59,8 @@ _DEBOUNCE_S_MAX: Final = 0.1
 SKIP_S: Final = 30.0
 #: A command counts as running for this long after its worker last asked about the claim.
 _RUNNING_S: Final = 12.0
+#: Further takeovers use an attempt each, since the task may be what brings machines down. A guess.
+FREE_TAKEOVERS_MAX: Final = 5
 
 
 class WorkerClaim(TypedDict):
@@ -173,7 +177,8 @@ class _Waiter:
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
             else:
-                return None if view is None else _claimed(self.context, view)
+                if view is None or not await _fail_if_taken_too_often(self.context, view):
+                    return None if view is None else _claimed(self.context, view)
 
     def _accept(self) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
@@ -215,6 +220,21 @@ def _require_not_revoked(context: Context) -> None:
     replica = context.node.replica
     if (cut := replica.writer.session_grants.revocation(session_id(context.session))) is not None:
         raise Denied(revoked_by(replica.entry_store.ledger, cut), hint=REVOKED_HINT)
+
+
+async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:
+    """Fail the caller's new claim if it is one takeover too many, and return whether it was."""
+    task = id_bytes(view["id"])
+    assert task is not None
+    state = context.node.replica.store.task_state(task)
+    if state.takeovers <= FREE_TAKEOVERS_MAX:
+        return False
+    *_, before, own = sorted(state.claims.values(), key=lambda claim: claim.attempt)
+    if own is not state.holder or state.outcomes[before.at] != TAKEN_OVER:
+        return False
+    reason = f"{state.takeovers} times, the machine that ran this task stopped responding"
+    await context.submit([FinishTask(task, ok=False, account=reason)])
+    return True
 
 
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
