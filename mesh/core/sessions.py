@@ -46,6 +46,12 @@ def of_process(program: str, process: Process) -> str:
     return f"{DETECTED_PREFIX}{_sanitize(program)}:{process.text()}"
 
 
+def process_in(session: str) -> Process | None:
+    """Return the process that `of_process` has put into a name; None for any other name."""
+    is_of_process = is_detected(session) and "=" not in session
+    return read_process(session.partition(":")[2]) if is_of_process else None
+
+
 def of_program(program: str, session_id: str) -> str:
     """Return the agent name for a program that has its own session id, such as Claude Code."""
     return f"{DETECTED_PREFIX}{_sanitize(program)}={session_id[:64]}"

@@ -8,28 +8,39 @@ give two writers, which is safe because each write can be repeated.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import NodeKey
 from capability.ops import NS_PLAIN
+from crdt.classes import define, field
 from mesh.core.errors import Denied
-from mesh.core.sessions import read_process
+from mesh.core.sessions import Process, read_process
 from mesh.core.writes import SetRegister
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.landing.records import mapping_at, text_in
 from mesh.features.landing.role import FOLDER
 from mesh.features.memory.handlers import caller_name
+from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.args import ForgeWriterArgs
 from mesh.operations.context import Context
 from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, from_json
 
-#: Each renewal is a log entry. Only a process that dies on a live machine needs the expiry.
+#: Each renewal is a log entry. The expiry is for a process that hangs, or dies on a released node.
 RENEW_MS: Final = 5 * 60_000
 EXPIRE_MS: Final = 3 * RENEW_MS
+_PREFIX: Final = "_writer:"
+
+
+@define
+class Candidates:
+    """This machine's processes that have asked for a duty, and whether each has resigned."""
+
+    resigned: dict[Process, bool] = field(factory=dict)
 
 
 class WriterView(TypedDict):
@@ -42,11 +53,13 @@ class WriterView(TypedDict):
 async def assume(context: Context, args: ForgeWriterArgs) -> WriterView:
     node, store, now_ms = context.node, context.node.replica.store, context.node.now().wall_ms
     digest = hashlib.sha256(f"{args['repository']} {args['duty']}".encode()).hexdigest()
-    folder, name = folder_named(store, FOLDER), f"_writer:{digest[:16]}"
+    folder, name = folder_named(store, FOLDER), f"{_PREFIX}{digest[:16]}"
     stored = mapping_at(node.replica, folder, name) if store.exists(folder) else {}
     own = {"node": node.node_key.hex(), "session": context.session, "process": context.process}
     is_mine = own.items() <= stored.items()
-    age_ms = abs(now_ms - stored["at_ms"]) if type(stored.get("at_ms")) is int else EXPIRE_MS
+    if process := read_process(context.process):
+        context.services.get(Candidates).resigned[process] = args["resign"]
+    age_ms = _age_ms(stored, now_ms)
     outranks = args["take_over"] or (args["merges"] and not stored.get("merges"))
     is_kept = age_ms < EXPIRE_MS and not outranks and _is_alive(context, stored)
     if not is_mine and (is_kept or args["resign"]):
@@ -58,6 +71,37 @@ async def assume(context: Context, args: ForgeWriterArgs) -> WriterView:
         with suppress(Denied):
             await context.submit([*folder_writes(store, FOLDER), write])
     return {"is_mine": not args["resign"], "holder": None}
+
+
+def _age_ms(stored: Mapping[str, Json], now_ms: int) -> int:
+    return abs(now_ms - stored["at_ms"]) if type(stored.get("at_ms")) is int else EXPIRE_MS
+
+
+def _duties(node: Node) -> Iterator[tuple[str, Mapping[str, Json]]]:
+    replica, folder = node.replica, folder_named(node.replica.store, FOLDER)
+    for key in read_fields(replica, folder).cell_keys() if replica.store.exists(folder) else ():
+        if key[1].startswith(_PREFIX) and (stored := mapping_at(replica, folder, key[1])):
+            yield key[1], stored
+
+
+def writing_nodes(context: Context) -> Iterator[NodeKey]:
+    """Yield the nodes on which a process has any duty."""
+    for _, stored in _duties(context.node):
+        if _age_ms(stored, context.node.now().wall_ms) < EXPIRE_MS and _is_alive(context, stored):
+            yield NodeKey(bytes.fromhex(str(stored["node"])))
+
+
+async def end_dead_duties(node: Node) -> None:
+    """Resign for this machine's dead writers, so that others need not wait for the expiry."""
+    context, folder = Context(node, is_running=True), folder_named(node.replica.store, FOLDER)
+    writes = [
+        SetRegister(folder, NS_PLAIN, name, None)
+        for name, stored in _duties(node)
+        if stored.get("node") == node.node_key.hex() and not _is_alive(context, stored)
+    ]
+    if writes:
+        with suppress(Denied):
+            await node.submit(writes)
 
 
 def _is_alive(context: Context, stored: Mapping[str, Json]) -> bool:

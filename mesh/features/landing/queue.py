@@ -20,7 +20,7 @@ from mesh.features.agents.claim_views import (
     holder_name,
     work_view,
 )
-from mesh.features.landing import role, stops
+from mesh.features.landing import presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
 from mesh.features.landing.pull_requests import is_proposed, pull_request_of
 from mesh.features.landing.receipts import receipt_write, receipts_of
@@ -94,6 +94,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
 async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery]:
     replica, backlog = context.node.replica, context.node.tasks
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    presence.note_poll(context, args, under)
     queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
     is_stopped = args["stopped"]
     tasks = await stops.with_receipts(context) if is_stopped else backlog.parked(Stage.LANDING)

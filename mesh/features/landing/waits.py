@@ -9,14 +9,17 @@ from __future__ import annotations
 
 from typing import Final, TypedDict
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
 from mesh.features.landing.delivered import delivered_change
+from mesh.features.landing.forge_writer import writing_nodes
+from mesh.features.landing.presence import Presence, presences, publishes
 from mesh.features.landing.pull_requests import describe, is_proposed, record_of
 from mesh.features.landing.records import Target, mapping_at, target_of, text_in
 from mesh.features.landing.role import has_lander
@@ -37,6 +40,8 @@ PULL_REQUEST: Final = "pull_request"
 LASTING_MS: Final = 30 * 60_000
 #: Landers look at the queue every few seconds, so after this long without a claim none is running.
 NO_LANDER_MS: Final = 2 * 60_000
+#: After a lander has ended, a service manager or a lander on a released node has this long to act.
+SUCCESSOR_MS: Final = 30_000
 
 
 class Wait(TypedDict):
@@ -80,13 +85,56 @@ def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
             "since": iso(at_ms),
             "by": text_in(stored.get("by")),
         }
-        if wait["code"] != TARGET_FAILING:
-            return wait
-        if failing := _on_failing_target(context, target, wait):
-            return failing
+        is_failing = wait["code"] == TARGET_FAILING
+        if recorded := _on_failing_target(context, target, wait) if is_failing else wait:
+            is_landing = stage is Stage.LANDING and lander_claim(context, task_id) is None
+            return _unless_left(context, task_id, target, recorded) if is_landing else recorded
     if stage is Stage.REVIEW:
         return None
     return _derived(context, task_id, target, milliseconds(delivery.judged_hlc))
+
+
+def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wait) -> Wait:
+    """Return a recorded *wait*, corrected if the lander that would end it has itself ended."""
+    replica, landers = context.node.replica, list(presences(context, task_id, target))
+    cell = replica.store.cell(task_id, (NS_PLAIN, _WAITING, REGISTER))
+    last = _last_lander(context, target, landers)
+    # A released lander may have recorded it, and be waiting to try again.
+    if last is None or not (
+        isinstance(cell, RegisterCell) and publishes(context, replica.author_of(cell.dot))
+    ):
+        return wait
+    missing = _no_lander(context, target, wait, last)
+    if wait["needs_person"]:
+        return {**wait, "hint": "; then, ".join(filter(None, (wait["hint"], missing["hint"])))}
+    return {**missing, "message": f"{missing['message']}; before that: {wait['message']}"}
+
+
+def _last_lander(context: Context, target: Target, landers: list[Presence]) -> Presence | None:
+    """Return the lander that ended last, if none is left and none has come in time."""
+    if not landers or any(lander.is_running for lander in landers):
+        return None
+    last = max(landers, key=lambda lander: lander.ended_ms)
+    if abs(context.node.now().wall_ms - last.ended_ms) < SUCCESSOR_MS:
+        return None
+    others = writing_nodes(context) if target["pull_request"] else _claimants(context, target)
+    return last if all(publishes(context, other) for other in others) else None
+
+
+def _no_lander(context: Context, target: Target, wait: Wait, last: Presence | None) -> Wait:
+    branch = target["branch"]
+    command = f"mesh land {branch}{' --via mesh' if target['via'] == 'mesh' else ''}"
+    command += " --pull-request --watch" if target["pull_request"] else ""
+    command += " --check COMMAND" if target["checked"] else ""
+    message, place = f"no lander is running for {branch}", "in a clone"
+    if last is not None:
+        machine = context.labels()(last.author) or last.author.hex()[:8]
+        kind = "writer" if target["pull_request"] else "lander"
+        message += f": the {kind} on {machine} "
+        message += "has stopped" if last.ended_ms else "cannot be reached"
+        place += f" on {machine}" if target["via"] == "mesh" else ""
+    hint = f"{place}, run: {command}"
+    return {**wait, "code": "no_lander", "message": message, "hint": hint, "needs_person": True}
 
 
 def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | None:
@@ -107,34 +155,43 @@ def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | N
 def _derived(context: Context, task_id: WorknodeId, target: Target, queued_ms: int) -> Wait:
     node, branch = context.node, target["branch"]
 
-    def wait(code: str, message: str, hint: str = "", by: str | None = None) -> Wait:
-        return Wait(
-            code=code,
-            message=message,
-            hint=hint,
-            needs_person=code == "no_lander",
-            since=iso(queued_ms),
-            by=by,
-        )
+    def wait(code: str, message: str, by: str | None = None) -> Wait:
+        since = iso(queued_ms)
+        return Wait(code=code, message=message, hint="", needs_person=False, since=since, by=by)
 
     if (claim := lander_claim(context, task_id)) is not None:
         name = holder_name(context, claim)
         checking = wait("checking", f"{name} is landing it on {branch}", by=name)
         return {**checking, "since": iso(milliseconds(claim.hlc))}
+    landers = list(presences(context, task_id, target))
+    last = _last_lander(context, target, landers)
     if target["pull_request"] and (on_forge := _on_forge(context, task_id, wait("", ""))):
-        return on_forge
+        # One pass of a writer is meant to leave pull requests to their reviewers.
+        if last is None or (last.has_resigned and on_forge["needs_person"]):
+            return on_forge
+        return _no_lander(context, target, on_forge, last)
     delivery = current_delivery(node.replica, task_id)
     if delivery is not None and (after := delivered_change(context, task_id, delivery)["after"]):
         return wait("queued", f"it lands after {', '.join(other[:8] for other in after[:5])}")
     is_mesh = target["via"] == "mesh"
     has_role = not is_mesh or has_lander(context, target["repository"] or "", branch)
-    is_recent = node.now().wall_ms - queued_ms < NO_LANDER_MS
-    if has_role and (_is_being_served(context, branch) or is_recent):
-        return wait("queued", f"it is in the queue of {branch}")
-    command = f"mesh land {branch}{' --via mesh' if is_mesh else ''}"
-    command += " --pull-request --watch" if target["pull_request"] else ""
-    command += " --check COMMAND" if target["checked"] else ""
-    return wait("no_lander", f"no lander is running for {branch}", f"in a clone, run: {command}")
+    queued, age_ms = (
+        wait("queued", f"it is in the queue of {branch}"),
+        node.now().wall_ms - queued_ms,
+    )
+    if not has_role or (last is not None and age_ms >= SUCCESSOR_MS):
+        return _no_lander(context, target, queued, last)
+    if _claimants(context, target) or age_ms < NO_LANDER_MS:
+        return queued
+    running = next((lander for lander in landers if lander.is_running), None)
+    if running is None:
+        return _no_lander(context, target, queued, None)
+    if age_ms < LASTING_MS:
+        return queued
+    machine = context.labels()(running.author) or running.author.hex()[:8]
+    stalled = wait("stalled", f"the lander on {machine} is running, but takes no delivery")
+    hint = "look at that lander's output; if it hangs, restart it"
+    return {**stalled, "hint": hint, "needs_person": True}
 
 
 def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
@@ -153,22 +210,24 @@ def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
 
 @define
 class _Sightings:
-    """When this node last looked for landers' claims, and last saw one for each branch."""
+    """When this node last looked for landers' claims, and last saw each node's on a branch."""
 
     looked_ms: int = 0
-    seen_ms: dict[str, int] = field(factory=dict)
+    seen_ms: dict[str, dict[NodeKey, int]] = field(factory=dict)
 
 
-def _is_being_served(context: Context, branch: str) -> bool:
-    """Return whether a lander has lately had a claim for *branch*. It has none between turns."""
+def _claimants(context: Context, target: Target) -> list[NodeKey]:
+    """Return the nodes that lately had a claim for *target*. A lander has none between turns."""
     node, sightings = context.node, context.services.get(_Sightings)
     now_ms = node.now().wall_ms
     if abs(now_ms - sightings.looked_ms) >= min(1_000, NO_LANDER_MS):
         sightings.looked_ms = now_ms
         for task in node.tasks.parked(Stage.LANDING):
-            if lander_claim(context, task) and (target := target_of(node.replica, task)):
-                sightings.seen_ms[target["branch"]] = now_ms
-    return now_ms - sightings.seen_ms.get(branch, 0) <= NO_LANDER_MS
+            if (claim := lander_claim(context, task)) and (other := target_of(node.replica, task)):
+                author = node.replica.author_of(claim.at)
+                sightings.seen_ms.setdefault(other["branch"], {})[author] = now_ms
+    seen_ms = sightings.seen_ms.get(target["branch"], {})
+    return [author for author, at_ms in seen_ms.items() if now_ms - at_ms <= NO_LANDER_MS]
 
 
 def clear_writes(context: Context, task_id: WorknodeId) -> list[Write]:
