@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 import click
 from attrs import evolve
@@ -19,7 +19,6 @@ from cli.worker.git_options import git_options
 from cli.worker.lifecycle import keep_awake_option, start_lander
 from cli.worker.sandbox_options import SandboxOptions, sandbox_options
 from mesh.core.errors import (
-    Conflict,
     LocalError,
     MeshError,
     NotFound,
@@ -31,18 +30,16 @@ from mesh.worker.connection import Connection
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import VIA_MESH, with_general_code
+from mesh.worker.git.remote import VIA_MESH
 from mesh.worker.git.repository import Repository
+from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
-from mesh.worker.landing.publishing import Publisher
 from mesh.worker.landing.role import RoleHolder
 from mesh.worker.landing.settings import GitSettings
+from mesh.worker.obstacles import with_general_code
 
 if TYPE_CHECKING:
     from mesh.worker.forge.writer import Writer
-
-#: How often a lander that keeps running looks at the queue.
-POLL_S: Final = 1.0
 
 
 @command("land")
@@ -109,7 +106,6 @@ def land(
     ):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         writer = start_writer(forge, connection, lander, needs_token=True) if forge else None
-        lander = writer or lander
         lander.queue(connection)  # Report a mistake in an option before taking the role.
         start_lander(connection, lander, watch=watch)
         connection.clock.start(connection.keep_sending_uploads)
@@ -121,11 +117,10 @@ def land(
                 "--take-over needs --via mesh or --pull-request",
                 hint="omit --take-over: with a git server, any machine can merge",
             )
-        waiting = _land(
-            connection, lander, holder, watch=holder is not None if watch is None else watch
-        )
+        job = LandingJob(lander, holder)
+        job.run(connection, watch=holder is not None if watch is None else watch)
     is_stopped = connection.stopping.is_set()
-    return _summarize(app, lander, writer, waiting, is_stopped=is_stopped)
+    return _summarize(app, lander, writer, job.waiting, is_stopped=is_stopped)
 
 
 def _summarize(
@@ -137,7 +132,7 @@ def _summarize(
     counts = {name: lander.counts[name] for name in ("landed", "unchanged", "returned")}
     counts["waiting"] = waiting
     if writer is not None:
-        counts |= {"proposed": writer.counts["proposed"], "waiting": waiting + writer.open_count}
+        counts |= {"proposed": lander.counts["proposed"], "waiting": waiting + writer.open_count}
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
     app.done(counts, summary or f"nothing is waiting to land on {lander.remote.branch}")
     return 0
@@ -152,35 +147,6 @@ def _assume_role(
         f"landing on {remote.branch}: epoch {role['epoch']}, from {role['handover']!s:.12}"
     )
     return RoleHolder(remote)
-
-
-def _land(connection: Connection, lander: Lander, holder: RoleHolder | None, *, watch: bool) -> int:
-    """
-    Merge approved tasks' commits into the target git branch until stopped.
-
-    Without *watch*, also stop once nothing more can be merged. Return how many tasks still wait.
-    """
-    waiting, publisher = 0, Publisher(lander.remote)
-
-    def upkeep() -> None:
-        try:
-            publisher.step(connection)
-            if holder is not None:
-                holder.maintain(connection)
-        except MeshError as error:
-            if error.code == Conflict.code:
-                raise
-            connection.note(error.message)
-
-    while not connection.stopping.is_set():
-        decided = lander.counts.total()
-        upkeep()
-        waiting = len(lander.land_all(connection, upkeep))
-        if lander.counts.total() == decided:
-            if not watch:
-                break
-            connection.stopping.wait(POLL_S)
-    return waiting
 
 
 @command("diff")

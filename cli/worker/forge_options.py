@@ -99,7 +99,7 @@ def take_forge_settings(
 def start_writer(
     settings: ForgeSettings, connection: Connection, lander: Lander, *, needs_token: bool
 ) -> Writer:
-    """Return the lander of --pull-request. It gives up its duties when the command ends."""
+    """Route *lander* through pull requests. The writer resigns when the command ends."""
     writer = settings.writer(lander)
     hint = "set GH_TOKEN for GitHub, or GITEA_TOKEN for Gitea and Forgejo"
     if writer.connect is None:

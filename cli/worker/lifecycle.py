@@ -70,7 +70,8 @@ def _stay_awake(
         if backlog["ready"] or backlog["claimed"] or backlog["later"]:
             return True
         return lander is not None and bool(
-            lander.is_expecting or connection.call_once("landing_queue", lander.target.selection)
+            lander.route.is_expecting
+            or connection.call_once("landing_queue", lander.target.selection)
         )
 
     context = click.get_current_context()

@@ -8,6 +8,8 @@ from typing import Final
 
 from mesh.core.sessions import Process, of_process
 
+#: The code of the wait of a delivery whose target fails the check by itself.
+TARGET_FAILING: Final = "target_failing"
 #: A failure that may be the worker's fault, or its death, uses none of a task's attempts until the
 #: task has been released this many times.
 FREE_RELEASES_MAX: Final = 2

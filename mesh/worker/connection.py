@@ -15,6 +15,7 @@ from mesh.core.sessions import Process
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home
 from mesh.worker import legacy_node
+from mesh.worker.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.results import Caller
 from mesh.worker.uploads import Outbox, Upload
@@ -93,17 +94,17 @@ class Connection:
 
         Once *until* returns true, the last error is raised instead.
         """
-        pause_s, notice_at_s = _RETRY_S_MIN, self.clock.now() + _NOTICE_S
+        backoff, notice_at_s = Backoff(), self.clock.now() + _NOTICE_S
         while True:
             try:
                 return action()
             except MeshError as error:
                 if not is_transient(error) or until():
                     raise
+                pause_s = backoff.pause(self.clock.now(), _RETRY_S_MIN, _RETRY_S_MAX)
                 if self.clock.now() > notice_at_s and pause_s >= _RETRY_S_MAX:
                     self.note(f"waiting for the node: {error.message}")
             self.clock.sleep(pause_s)
-            pause_s = min(2 * pause_s, _RETRY_S_MAX)
 
     def _call_once(
         self, operation: str, arguments: Mapping[str, Any], *, timeout_s: float | None = None

@@ -29,7 +29,7 @@ from mesh.worker.breaker import Breaker
 from mesh.worker.clock import Clock
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.execution import Execution, Toolkit
-from mesh.worker.landing.job import LandingJob
+from mesh.worker.landing.job import Host, LandingJob
 from mesh.worker.outcome_sender import OutcomeSender
 from mesh.worker.protocols import Assignment, Fault, Outcome, Report, as_pairs
 
@@ -385,15 +385,12 @@ class Worker:
         return not is_expecting and self._is_empty(job)
 
     def _keep_landing(self, landing: LandingJob) -> None:
-        while not self._closing.is_set():
-            self._attempt_ended.clear()
-            with self._landing_lock:
-                try:
-                    if not self._closing.is_set():
-                        landing.step(self.connection)
-                except (MeshError, OSError) as error:
-                    self.connection.note(f"landing: {error}")
+        def idle() -> None:
             self._attempt_ended.wait(_IDLE_S)
+            self._attempt_ended.clear()
+
+        host = Host(self._closing.is_set, idle, self._landing_lock, has_tasks=True)
+        landing.run(self.connection, watch=True, host=host)
 
 
 def _last_line(text: str) -> str:

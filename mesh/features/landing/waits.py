@@ -15,6 +15,7 @@ from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
+from mesh.core.workers import TARGET_FAILING
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
 from mesh.features.landing.delivered import delivered_change
@@ -34,7 +35,6 @@ from mesh.worknode.task_state import Step
 from mesh.worknode.text import from_json, iso
 
 _WAITING: Final = "_waiting"
-TARGET_FAILING: Final = "target_failing"
 PULL_REQUEST: Final = "pull_request"
 #: A wait that should end by itself, such as an outage, needs a person after this long. A guess.
 LASTING_MS: Final = 30 * 60_000
@@ -237,7 +237,12 @@ def clear_writes(context: Context, task_id: WorknodeId) -> list[Write]:
 
 
 async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
-    """Record why a task's work cannot advance, or without a code that it advances again."""
+    """
+    Record why a task's work cannot advance, or without a code that it advances again.
+
+    Landers call this after every try. A repetition writes nothing, even if it is worded otherwise,
+    so that the wait keeps its age.
+    """
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     # A worker finds that it cannot publish a commit just before it delivers it.
@@ -249,7 +254,11 @@ async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
     wait = {name: value for name, value in args.items() if name != "node"}
     wait["attempt"] = attempt.attempt
     writes = clear_writes(context, task_id) if args["code"] is None else []
-    is_repeated = wait.items() <= stored.items() and args["code"] != TARGET_FAILING
+    is_repeated = all(stored.get(key) == wait[key] for key in ("code", "attempt", "needs_person"))
+    if is_repeated and args["code"] == TARGET_FAILING:
+        # The stored wait has lapsed if the target has passed in between.
+        shown = wait_of(context, task_id)
+        is_repeated = shown is not None and shown["code"] == TARGET_FAILING
     if args["code"] is not None and not is_repeated:
         wait |= {"by": caller_name(context), "at_ms": context.node.now().wall_ms}
         writes = [SetRegister(task_id, NS_PLAIN, _WAITING, from_json(wait))]

@@ -7,12 +7,13 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from mesh.core.workers import TARGET_FAILING
 from mesh.features.index.items import State
 from mesh.features.index.service import ready_index
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
-from mesh.features.landing.waits import PULL_REQUEST, TARGET_FAILING
+from mesh.features.landing.waits import PULL_REQUEST
 from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context

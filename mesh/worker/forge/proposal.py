@@ -1,12 +1,12 @@
-"""A lander's turn that ends in a pull request instead of a push to the target."""
+"""The destination of a turn that ends in a pull request."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from attrs import define, evolve, field
+from attrs import define, evolve
 
-from mesh.core.errors import Conflict
+from mesh.core.errors import Unavailable
 from mesh.worker.forge import text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.protocol import Forge, PullRequest, State
@@ -14,34 +14,38 @@ from mesh.worker.forge.rest import unless
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
-from mesh.worker.landing.target import command_of
-from mesh.worker.landing.turn_runner import TurnRunner
-from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.landing.route import Candidate, Proposed
+from mesh.worker.landing.target import TargetJudge, command_of
+from mesh.worker.landing.vetting import Rejected, Vetted
 from mesh.worker.protocols import as_pairs
-from mesh.worker.queue import turn as steps
+from mesh.worker.queue.turn import Raced
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import PullRequestBrief
     from mesh.features.landing.queue import QueuedDelivery
 
 
-class Overtaken(Conflict):
+class Overtaken(Unavailable):
     """The pull request was merged or closed, and the task does not know yet."""
 
 
 @define
-class Proposal(TurnRunner):
+class Proposal:
     """
-    Vets and checks a delivery as for landing, and then puts it into the task's pull request.
+    The `Destination` that puts a checked delivery into its task's pull request.
 
     Attributes:
         _old: Where the server has the pull request's branch.
         _own: The delivery as it is pushed; `_head` also has the commits that people added.
     """
 
-    forge: Forge = field(kw_only=True)
-    server: ServerRemote = field(kw_only=True)
-    _brief: PullRequestBrief = field(init=False)
+    judge: TargetJudge
+    delivery: QueuedDelivery
+    forge: Forge
+    server: ServerRemote
+    _brief: PullRequestBrief
+    #: People merge in any order, so there is nothing to predict.
+    is_ordered: bool = False
     _old: str | None = None
     _own: str = ""
     _head: str = ""
@@ -50,15 +54,15 @@ class Proposal(TurnRunner):
     def _branch(self) -> str:
         return branch_for(self.delivery["key"])
 
-    def _require_means(self) -> None:
-        self._brief = self._client.call("pull_request_brief", self._task)
-        self._find()
-        super()._require_means()
-
-    def _claimed_ahead(self) -> list[QueuedDelivery]:
-        # People merge in any order, so there is nothing to predict.
-        super()._claimed_ahead()
-        return []
+    @classmethod
+    def of(
+        cls, judge: TargetJudge, delivery: QueuedDelivery, forge: Forge, server: ServerRemote
+    ) -> Proposal:
+        """Read the task and its pull request, so that no check is run while the forge is away."""
+        brief = judge.client.call("pull_request_brief", {"node": delivery["id"]})
+        proposal = cls(judge, delivery, forge, server, brief)
+        proposal._find()
+        return proposal
 
     def _find(self) -> PullRequest | None:
         """Return the task's pull request. Raises Overtaken if the watcher must deal with it."""
@@ -73,59 +77,53 @@ class Proposal(TurnRunner):
             return pull
         if record is None or record["number"] != pull.number:
             self._record(pull)
-        raise Overtaken(f"pull request #{pull.number} is {pull.state}")
+        raise Overtaken(
+            f"pull request #{pull.number} is {pull.state}", hint="the next poll deals with that"
+        )
 
-    def _on_real_merge(
-        self,
-        vetted: Vetted | Rejected | Unchanged | OnTarget,
-        merge: str | list[str],
-        tree: str | None,
-    ) -> steps.Event | str:
-        if not isinstance(vetted, Vetted) or tree is None:
-            return super()._on_real_merge(vetted, merge, tree)
+    def extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
+        """Add the commits that people have pushed to the pull request."""
         merger, repository = self.judge.merger, self.server.repository
         record, old = self._brief["pull_request"], self.server.link.known(self._branch)
-        own = closing_nothing(repository, vetted.commit, self._tip, *filter(None, [old]))
+        own = closing_nothing(repository, vetted.commit, tip, *filter(None, [old]))
         self._old, self._own, self._head = old, own, own
         is_foreign = old != (record and record["own"])
         if old is not None and is_foreign and not repository.contains(own, old):
             both = old if repository.contains(old, own) else merger.merge(old, own)
             if isinstance(both, list):
                 reason = f"it conflicts with commits added to its pull request: {name_files(both)}"
-                return self._reject(Rejected(reason, "conflict", tuple(both)))
+                return Rejected(reason, "conflict", tuple(both))
             if both != old:
                 message = "Merge the agent's latest work\n"
                 both = merger.commit(merger.tree_of(both), [old, own], message, author_of=None)
-            self._head, merge = both, merger.merge(self._tip, both)
-            tree = merger.tree_of(merge) if isinstance(merge, str) else None
-        return super()._on_real_merge(evolve(vetted, commit=self._head), merge, tree)
+            self._head = both
+        return evolve(vetted, commit=self._head)
 
-    def _open_for_push(self) -> None:
+    def prepare(self, merge: str) -> None:
         """Do nothing: the pre-push hook must see the branch, not its merge."""
 
-    def _send(self, _: object, *, is_flaky: bool, check_files: list[str]) -> steps.Event | str:
+    def send(self, candidate: Candidate) -> Proposed | Raced:
         pull, base = self._find(), self.server.branch
         # GitHub reopens no pull request whose branch has been rewritten since.
         is_open = pull is not None and (pull.state is State.OPEN or self._reopen(pull))
         if self._head != self._old and not self._upload():
-            return steps.Raced()
-        remarks = ["It failed once before it passed."] if is_flaky else []
-        if check_files:
-            listed = text.block("\n".join(check_files))
+            return Raced()
+        remarks = ["It failed once before it passed."] if candidate.is_flaky else []
+        if candidate.check_files:
+            listed = text.block("\n".join(candidate.check_files))
             remarks.append(f"**This changes files that define the check:**\n\n{listed}")
         check, short = command_of(self.judge.merger.check), self.delivery["short"]
         body = text.description(short, self._brief, check, remarks)
         if pull is None or not (is_open or self._reopen(pull)):
-            title, verb = text.title(self.delivery["title"], short), "opened"
+            title, is_new = text.title(self.delivery["title"], short), True
             pull = self.forge.create_pull(branch=self._branch, base=base, title=title, body=body)
         else:
-            verb = "updated"
+            is_new = False
             if pull.body != body:
                 self.forge.edit_pull(pull.number, body=body)
         fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False}
         self._record(pull, self.delivery["commit"], own=self._own, head=self._head, **fresh)
-        self._client.echo(f"{verb} pull request {self._name}  {pull.url}")
-        return "proposed"
+        return Proposed(pull.url, is_new)
 
     def _reopen(self, pull: PullRequest) -> bool:
         with unless(409, 412, 422):
@@ -153,4 +151,4 @@ class Proposal(TurnRunner):
     def _record(self, pull: PullRequest, delivered: str | None = None, **more: Any) -> None:
         fields = {"number": pull.number, "url": pull.url, "branch": pull.branch, "state": "open"}
         arguments = {"fields": as_pairs(fields | more), "delivered": delivered}
-        self._client.call("pull_request_record", {**self._task, **arguments})
+        self.judge.client.call("pull_request_record", {"node": self.delivery["id"], **arguments})

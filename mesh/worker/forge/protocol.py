@@ -9,12 +9,14 @@ from typing import Protocol
 from attrs import frozen
 
 from mesh.core.errors import Denied, Precondition, Unavailable
+from mesh.worker.obstacles import Obstacle
 
 
-class ForgeDown(Unavailable):
+class ForgeDown(Obstacle, Unavailable):
     """The forge gave no usable answer. A write may have taken effect, and a state is unknown."""
 
     code = "forge_unavailable"
+    is_shared = True
 
 
 class RateLimited(ForgeDown):
@@ -23,10 +25,11 @@ class RateLimited(ForgeDown):
     code = "rate_limited"
 
 
-class TokenRefused(Denied):
+class TokenRefused(Obstacle, Denied):
     """The token has expired, or lacks a permission."""
 
     code = "token_refused"
+    is_shared = True
 
 
 class ForgeRefused(Precondition):

@@ -1,4 +1,4 @@
-"""The settings of `--pull-request`, and the lander that is built from them."""
+"""The settings of `--pull-request`, and the route that is built from them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class ForgeSettings:
     take_over: bool = False
 
     def writer(self, lander: Lander) -> Writer:
-        """Return a lander that proposes what *lander* would push. It needs a token to write."""
+        """Route *lander* through pull requests, and return that route, which needs a token."""
         server = lander.remote
         if not isinstance(server, ServerRemote):
             raise UsageError(
@@ -49,12 +49,9 @@ class ForgeSettings:
         # Git's credential helper may be `gh`, which reads the token from the environment.
         server.link.secrets = self.variables
         selection = {**lander.target.selection, "pull_request": True}
-        return Writer(
-            evolve(lander.target, selection=selection),
-            lander.shell,
-            lander.open_merger,
-            lander.check,
-            lander.jobs,
+        lander.target = evolve(lander.target, selection=selection)
+        lander.route = writer = Writer(
+            lander,
             server=server,
             connect=cache(partial(connect, location, tokens, lander.shell.clock))
             if tokens
@@ -64,3 +61,4 @@ class ForgeSettings:
             label=self.label and self.label.lower(),
             take_over=self.take_over,
         )
+        return writer

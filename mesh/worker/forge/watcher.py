@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 from attrs import define, evolve, field
 
 from mesh.core.errors import MeshError
+from mesh.worker.backoff import Backoff
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for
 from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
@@ -30,6 +31,8 @@ SETTLE_POLLS: Final = 2
 PASSING_POLLS_MAX: Final = 2
 IDLE_POLLS_MAX: Final = 20
 MERGE_POLLS_MAX: Final = 120
+#: Requests for one merge after which it needs a person. They span about `MERGE_POLLS_MAX` polls.
+_MERGE_TRIES_MAX: Final = 7
 _SEEN_MAX: Final = 300
 _FILES_MAX: Final = 20
 #: Failed jobs whose logs are read, and the room for all of them.
@@ -38,22 +41,15 @@ _LOG_CHARACTERS: Final = 3_000
 
 
 @define
-class _Backoff:
-    """Says when to repeat something: at once if its subject has changed, else ever later."""
+class _Repeated:
+    """Something that is done for a pull request again and again, and what the last time gave."""
 
-    subject: object = None
-    polls: int = 0
-    at_s: float = 0.0
-    #: What the last time gave.
+    backoff: Backoff = field(factory=Backoff)
     wait: Wait | None = None
 
-    def is_due(self, subject: object, now_s: float) -> bool:
-        return subject != self.subject or now_s >= self.at_s
-
-    def restart(self, subject: object, poll_s: float, polls_max: int, now_s: float) -> None:
-        self.polls = min(2 * self.polls, polls_max) if subject == self.subject else 1
+    def pause(self, subject: object, poll_s: float, polls_max: int, now_s: float) -> None:
         # Half a poll early, since only the start of a poll is compared with this.
-        self.subject, self.at_s = subject, now_s + (self.polls - 0.5) * poll_s
+        self.backoff.pause(now_s - poll_s / 2, poll_s, polls_max * poll_s, subject)
 
 
 @define
@@ -75,8 +71,8 @@ class Watcher:
     merges: bool = False
     squash: bool = False
     instead_of: str | None = None
-    _visits: dict[str, _Backoff] = field(factory=dict)
-    _requests: dict[str, _Backoff] = field(factory=dict)
+    _visits: dict[str, _Repeated] = field(factory=dict)
+    _requests: dict[str, _Repeated] = field(factory=dict)
 
     @property
     def is_expecting(self) -> bool:
@@ -91,18 +87,18 @@ class Watcher:
     def visit(self, client: Client, task: ForgeTask, listed: Mapping[str, PullRequest]) -> None:
         """Read a task's pull request if it is due, and act. *listed*: the open ones by branch."""
         record, branch = task["pull_request"], branch_for(task["key"])
-        pull, visit = listed.get(branch), self._visits.setdefault(task["id"], _Backoff())
+        pull, visit = listed.get(branch), self._visits.setdefault(task["id"], _Repeated())
         number = pull.number if pull else record and record["number"]
         state = task["stage"], task["is_claimed"], task["is_proposed"], task["commit"]
         subject = (*state, pull and (pull.head, pull.updated_s))
-        if not number or not visit.is_due(subject, client.clock.now()):
+        if not number or not visit.backoff.is_due(client.clock.now(), subject):
             return
         visit.wait = None
         pull = self.forge.pull(number)
         if pull.branch == branch:
             visit.wait = self._act(client, task, pull)
         is_passing = visit.wait is not None and visit.wait.is_passing
-        visit.restart(
+        visit.pause(
             subject,
             self.poll_s,
             PASSING_POLLS_MAX if is_passing else IDLE_POLLS_MAX,
@@ -283,9 +279,9 @@ class Watcher:
                 yield f"The end of its log:\n{log}"
 
     def _merge(self, client: Client, task: ForgeTask, seen: Observation) -> Wait:
-        pull, last = seen.pull, self._requests.setdefault(task["id"], _Backoff())
+        pull, last = seen.pull, self._requests.setdefault(task["id"], _Repeated())
         subject = pull.head, pull.is_behind, pull.may_conflict, len(seen.reviews), len(seen.jobs)
-        if last.wait is not None and not last.is_due(subject, client.clock.now()):
+        if last.wait is not None and not last.backoff.is_due(client.clock.now(), subject):
             return last.wait
         # The claim applies what stops a delivery: a pause, a new gate, a revocation.
         client.call("landing_sync", {})
@@ -300,12 +296,12 @@ class Watcher:
         finally:
             with suppress(MeshError):
                 client.call("landing_release", {"node": task["id"]})
-        last.restart(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
-        is_recent = last.polls < MERGE_POLLS_MAX
+        last.pause(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
+        is_recent = last.backoff.tries <= _MERGE_TRIES_MAX
         last.wait = Wait("is being merged", needs_person=not is_recent, is_passing=is_recent)
         if refusal is not None and not refusal.is_behind:
             # Gitea also refuses for the moment in which it looks for conflicts.
-            is_first = last.polls == 1 and self.poll_s > 0
+            is_first = last.backoff.tries == 1 and self.poll_s > 0
             last.wait = Wait(f"cannot be merged yet: {refusal.reason}", is_passing=is_first)
         return last.wait
 

@@ -1,11 +1,11 @@
-"""The lander of `--pull-request`: the writer's polls of the forge, between its turns."""
+"""The route of `--pull-request`: the polls of the forge between a lander's turns."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
@@ -13,36 +13,35 @@ from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.forge.branches import task_of
 from mesh.worker.forge.issues import Issues
-from mesh.worker.forge.proposal import Overtaken, Proposal
+from mesh.worker.forge.proposal import Proposal
 from mesh.worker.forge.protocol import Forge
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.server import ServerRemote
+from mesh.worker.landing import waits
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.target import TargetJudge
+from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import WINDOW_MAX
-from mesh.worker.shell import mask
 from mesh.worknode.stage import Stage
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask
     from mesh.features.landing.queue import QueuedDelivery
 
-#: The codes of waits that nobody has recorded.
-_DERIVED: Final = frozenset({"pull_request", "checking", "queued", "no_lander"})
-
 
 @define
-class Writer(Lander):
+class Writer:
     """
-    Proposes deliveries and follows their pull requests, while no other process does.
+    The `Route` that proposes deliveries and follows their pull requests, if no other process does.
 
     Attributes:
-        connect: Returns the forge. None without a token: such a lander does nothing.
+        connect: Returns the forge. None without a token: its lander then does nothing.
         failure: Why the last poll was incomplete.
     """
 
+    lander: Lander = field(repr=False, eq=False)
     server: ServerRemote = field(kw_only=True)
     connect: Callable[[], Forge] | None = field(kw_only=True)
     poll_s: float = field(kw_only=True)
@@ -52,6 +51,7 @@ class Writer(Lander):
     failure: MeshError | None = None
     #: The open pull requests of tasks, at the last poll.
     open_count: int = 0
+    merged_elsewhere: frozenset[str] = frozenset()
     _watcher: Watcher | None = None
     _issues: Issues | None = None
     _duties: dict[str, bool] = field(factory=dict)
@@ -61,47 +61,30 @@ class Writer(Lander):
     #: The errors of the last poll and of this one, by what they were about.
     _errors: dict[str, MeshError] = field(factory=dict)
     _earlier_errors: dict[str, MeshError] = field(factory=dict)
-    #: Proposals since the last poll.
+    #: The lander's count of proposals at the last poll.
     _proposed: int = 0
 
     @property
     def is_expecting(self) -> bool:
         if not self._poll_at_s:
             return True  # The first poll may bring tasks.
-        is_running = bool(self._proposed or (self._watcher and self._watcher.is_expecting))
+        has_proposed = self.lander.counts["proposed"] > self._proposed
+        is_running = has_proposed or bool(self._watcher and self._watcher.is_expecting)
         return is_running and self.failure is None and self._duties.get(self._pulls, False)
 
     @property
     def _scope(self) -> dict[str, Any]:
-        return {key: self.target.selection.get(key) for key in ("repository", "under")}
+        return {key: self.lander.target.selection.get(key) for key in ("repository", "under")}
 
     @property
     def _pulls(self) -> str:
         under = self._scope["under"]
         return f"pull requests for {self.server.branch}{f' under {under}' if under else ''}"
 
-    def land_all(
-        self, client: Client, upkeep: Callable[[], object] = lambda: None
-    ) -> list[QueuedDelivery]:
-        self.poll(client)
-        if not self._duties.get(self._pulls):
-            return self.queue(client)
-
-        def between_turns() -> None:
-            upkeep()
-            self.poll(client)
-
-        return super().land_all(client, between_turns)
-
-    def _take_turn(self, judge: TargetJudge, delivery: QueuedDelivery) -> str:
+    def destination(self, judge: TargetJudge, delivery: QueuedDelivery) -> Proposal:
         if not self._duties.get(self._pulls):
             raise Conflict("another process has become the writer")
-        try:
-            outcome = Proposal(judge, delivery, forge=self._open().forge, server=self.server).run()
-        except Overtaken as error:
-            raise Unavailable(error.message, hint="the next poll deals with that") from None
-        self._proposed += outcome == "proposed"
-        return outcome
+        return Proposal.of(judge, delivery, self._open().forge, self.server)
 
     def resign(self, client: Client) -> None:
         for duty in filter(self._duties.get, self._duties):
@@ -112,27 +95,30 @@ class Writer(Lander):
     def _open(self) -> Watcher:
         if self._watcher is None:
             assert self.connect is not None
-            forge, instead_of = self.connect(), self.target.selection.get("instead_of")
+            forge, instead_of = self.connect(), self.lander.target.selection.get("instead_of")
             # Its worktree is not one of the jobs', which run at the same time.
-            parts = forge, self.server, partial(self.open_merger, WINDOW_MAX), self._count
+            parts = forge, self.server, partial(self.lander.open_merger, WINDOW_MAX), self._count
             self._issues = Issues(forge, self.label, self._scope) if self.label else None
             self._watcher = Watcher(
-                *parts, self.poll_s, self.merges, self.target.squash, instead_of
+                *parts, self.poll_s, self.merges, self.lander.target.squash, instead_of
             )
         return self._watcher
 
     def _count(self, outcome: str) -> None:
-        with self.target.lock:
-            self.counts[outcome] += 1
+        self.lander.count(outcome)
         self.open_count = max(0, self.open_count - 1)
 
     # -- polling ---------------------------------------------------------------------------------
 
-    def poll(self, client: Client) -> None:
-        """Read the forge and act, unless the last poll was too recent."""
-        if client.clock.now() < self._poll_at_s:
-            return
-        self._earlier_errors, self._errors, self._proposed = self._errors, {}, 0
+    def poll(self, client: Client) -> bool:
+        """Read the forge and act, if that is due; return whether this process is the writer."""
+        if client.clock.now() >= self._poll_at_s:
+            self._poll(client)
+        return self._duties.get(self._pulls, False)
+
+    def _poll(self, client: Client) -> None:
+        self._earlier_errors, self._errors = self._errors, {}
+        self._proposed = self.lander.counts["proposed"]
         try:
             self._find_merged(client)
             if self.connect is None:
@@ -149,7 +135,9 @@ class Writer(Lander):
 
     def _find_merged(self, client: Client) -> None:
         """Note which of this clone's deliveries are merged, so that their branches can go."""
-        worked = [name.rpartition("/")[2] for name in self.repository.references(f"{WORKED}/")]
+        worked = [
+            name.rpartition("/")[2] for name in self.lander.repository.references(f"{WORKED}/")
+        ]
         records = (task["pull_request"] for task in (self._tasks(client, worked) if worked else ()))
         self.merged_elsewhere = frozenset(
             it["delivered"] for it in records if it and it["delivered"] and it["state"] == "merged"
@@ -180,15 +168,15 @@ class Writer(Lander):
                 task["is_proposed"] and task["stage"] == Stage.LANDING for task in tasks
             )
             for task in tasks:
-                if self.shell.stopping.is_set():
+                if self.lander.shell.stopping.is_set():
                     return
                 with self._reporting(client, task["short"], is_fatal=Unavailable):
                     watcher.visit(client, task, listed)
                 self._record_wait(client, task, task["short"], self._errors.get(task["short"]))
             self._named = named
-        except MeshError as error:
+        except (MeshError, OSError) as error:
             for task in self._for_target(self._tasks(client, [])):
-                self._record_wait(client, task, "pull requests", error)
+                self._record_wait(client, task, "pull requests", as_mesh_error(error))
             raise
 
     def _merged_though_cancelled(self, client: Client, forge: Forge) -> set[str]:
@@ -198,27 +186,17 @@ class Writer(Lander):
         return {task["id"] for task in tasks if task["stage"] == Stage.CANCELLED}
 
     def _for_target(self, tasks: list[ForgeTask]) -> list[ForgeTask]:
-        targets = {self.server.branch, self.target.selection.get("instead_of")} - {None}
+        targets = {self.server.branch, self.lander.target.selection.get("instead_of")} - {None}
         return [task for task in tasks if task["target"] in targets]
 
     def _record_wait(
         self, client: Client, task: ForgeTask, subject: str, error: MeshError | None
     ) -> None:
         """Record why a pull request cannot be followed, or that it can again."""
-        wait, arguments = task["wait"], dict[str, Any](node=task["id"])
-        if wait is None or not task["is_proposed"]:
-            return
-        if error is None:
-            is_news = wait["code"] not in _DERIVED
-        else:
-            # One failed poll is not worth an entry on each task.
-            is_lasting = not error.retryable or subject in self._earlier_errors
-            is_news = is_lasting and wait["code"] != error.code
-            arguments |= {"code": error.code, "needs_person": not error.retryable}
-            arguments |= {"message": mask(error.message)[:1_900], "hint": error.hint[:900]}
-        if is_news:
-            with suppress(MeshError):
-                client.call("landing_wait", arguments)
+        # One failed poll is not worth an entry on each task.
+        is_brief = error is not None and error.retryable and subject not in self._earlier_errors
+        if task["wait"] is not None and task["is_proposed"] and not is_brief:
+            waits.report(client, task["id"], error)
 
     def _poll_issues(self, client: Client) -> None:
         self._open()
@@ -232,7 +210,7 @@ class Writer(Lander):
             if (link := task["issue"]) and link["label"] == issues.label
         }
         for issue in sorted(listed, key=lambda issue: issue.number):
-            if self.shell.stopping.is_set():
+            if self.lander.shell.stopping.is_set():
                 return
             with self._reporting(client, f"issue #{issue.number}", is_fatal=Unavailable):
                 issues.follow(client, issue, tasks.pop(issue.number, None))
@@ -247,12 +225,12 @@ class Writer(Lander):
         """Print an error once, and go on. One of the class *is_fatal* ends the whole poll."""
         try:
             yield
-        except MeshError as error:
+        except (MeshError, OSError) as caught:
+            error = as_mesh_error(caught)
             if is_fatal is not None and isinstance(error, is_fatal):
                 raise
             # A conflict means that the task has changed since it was read.
             if error.code != Conflict.code:
                 earlier, self._errors[subject] = self._earlier_errors.get(subject), error
                 if earlier is None or earlier.code != error.code:
-                    hint = f" — {error.hint}" if error.hint else ""
-                    client.echo(f"waiting {subject}  {error.message}{hint}")
+                    client.echo(waits.line(subject, error))

@@ -9,7 +9,7 @@ from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.connection import Connection
 from mesh.worker.git.bundles import BundleRemote, uses_lfs
 from mesh.worker.git.remote import NoLander, Remote
-from mesh.worker.git.repository import SIGNING_S_MAX, Repository
+from mesh.worker.git.repository import Repository, SigningFailed
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.protocols import Client
 
@@ -107,18 +107,14 @@ def _signing_error(repository: Repository) -> Precondition | None:
     if not repository.signs_commits():
         return None
     try:
-        arguments = ("commit-tree", "-S", "-m", "test", "HEAD^{tree}")
-        result = repository.git.run(*arguments, timeout_s=SIGNING_S_MAX)
-        reason = result.reason if result.code else None
-    except Unavailable as error:
-        reason = error.message
-    if reason is None:
-        return None
-    return Precondition(
-        f"commit.gpgSign is set, but git cannot sign without a prompt: {reason}",
-        hint="unlock the key for as long as this runs, or turn signing off in this clone: "
-        "git config commit.gpgSign false",
-    )
+        repository.commit_tree("HEAD^{tree}", [], "test\n", must_sign=True)
+    except SigningFailed as error:
+        return Precondition(
+            f"commit.gpgSign is set, but git cannot sign without a prompt: {error.reason}",
+            hint="unlock the key for as long as this runs, or turn signing off in this clone: "
+            "git config commit.gpgSign false",
+        )
+    return None
 
 
 def _require_no_lfs(repository: Repository, commit: str) -> None:

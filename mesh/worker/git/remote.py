@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-from mesh.core.errors import Denied, MeshError, Unavailable
+from mesh.core.errors import Denied, Unavailable
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Client
 
 #: The value of `--via` that selects bundles in the mesh's files. Any other names a git remote.
@@ -14,23 +15,27 @@ VIA_MESH: Final = "mesh"
 DEFAULT_REMOTE: Final = "origin"
 
 
-class Offline(Unavailable):
+class Offline(Obstacle, Unavailable):
     """The git server cannot be reached. This may pass by itself."""
 
     code = "offline"
+    is_shared = True
+    exits_as = Unavailable
 
 
-class CredentialsRefused(Unavailable):
+class CredentialsRefused(Obstacle, Unavailable):
     """The git server refuses this machine's login. Work goes on as if it were offline."""
 
     code = "credentials_refused"
+    is_shared = True
     retryable = False
 
 
-class TargetVanished(Unavailable):
+class TargetVanished(Obstacle, Unavailable):
     """The target was deleted or renamed on the git server. Work goes on from its last tip."""
 
     code = "target_vanished"
+    is_shared = True
     retryable = False
 
 
@@ -41,23 +46,18 @@ class NoLander(Unavailable):
     retryable = False
 
 
-class TargetRefused(Denied):
+class TargetRefused(Obstacle, Denied):
     """The server or the pre-push hook refuses only the target, or a push without the change too."""
 
     code = "target_refused"
+    is_shared = True
+    exits_as = Denied
 
 
 class ChangeRefused(Denied):
     """The server or the pre-push hook refuses a task's commits for what they contain."""
 
     code = "change_refused"
-
-
-def with_general_code(error: MeshError) -> MeshError:
-    """Return *error* as a command reports it: scripts know only `unavailable` and `denied`."""
-    if isinstance(error, Offline):
-        return Unavailable(error.message, hint=error.hint)
-    return Denied(error.message, hint=error.hint) if isinstance(error, TargetRefused) else error
 
 
 class Remote(Protocol):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import fcntl
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -15,6 +15,7 @@ from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import references
 from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
+from mesh.worker.obstacles import Obstacle
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
 WORKTREES: Final = ".worktrees"
@@ -30,6 +31,19 @@ _IDENTITY: Final = {
 
 class Busy(Unavailable):
     """Another process or thread holds a lock on this git clone."""
+
+
+class SigningFailed(Obstacle, Precondition):
+    """Git is set to sign commits, and cannot."""
+
+    code = "signing_failed"
+    is_shared = True
+    exits_as = Precondition
+
+    def __init__(self, top: Path, reason: str) -> None:
+        hint = "unlock the signing key on that machine"
+        super().__init__(f"signing a commit in {top} failed: {reason}", hint=hint)
+        self.reason = reason
 
 
 @frozen
@@ -151,15 +165,27 @@ class Repository:
     def changed_files(self, base: str, commit: str) -> list[str]:
         return self.git.paths("diff-tree", "-r", "--name-only", "--no-renames", base, commit)
 
-    def commit_tree(self, tree: str, parents: list[str], message: str) -> str:
-        """Create a commit without running hooks, signed if the user signs commits and git can."""
+    def commit_tree(
+        self, tree: str, parents: list[str], message: str, *, must_sign: bool = False
+    ) -> str:
+        """
+        Create a commit without running hooks, signed if the user signs commits.
+
+        A signer that fails or hangs raises SigningFailed if *must_sign*. Otherwise the commit is
+        left unsigned, since a locked key must not cost the work.
+        """
         arguments = ("commit-tree", tree, *(word for parent in parents for word in ("-p", parent)))
         if self.signs_commits():
-            # A locked key must not cost the work.
-            with suppress(Unavailable):
+            try:
                 signed = self.git.run(*arguments, "-S", stdin=message, timeout_s=SIGNING_S_MAX)
+            except Unavailable:
+                reason = f"the signing program did not answer within {SIGNING_S_MAX:g} s"
+            else:
                 if signed.code == 0:
                     return signed.output.strip()
+                reason = signed.reason
+            if must_sign:
+                raise SigningFailed(self.top, reason)
         return self.git(*arguments, stdin=message)
 
     def signs_commits(self) -> bool:

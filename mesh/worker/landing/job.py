@@ -1,31 +1,64 @@
-"""What `mesh work --land` does beside its tasks: publish commits, land, and delete branches."""
+"""The loop of `mesh land` and `mesh work --land`: publish commits, land, and delete branches."""
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final
 
-from attrs import Factory, define, field
+from attrs import Factory, define, field, frozen
 
 from mesh.core.branches import ID_CHARACTERS
-from mesh.core.errors import MeshError
+from mesh.core.errors import Conflict, MeshError
+from mesh.worker.connection import Connection
 from mesh.worker.git.checkout import WORKED
+from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher
+from mesh.worker.landing.role import RoleHolder
+from mesh.worker.obstacles import LanderFailed, as_mesh_error, with_general_code
 from mesh.worker.protocols import Client
 
 #: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
 STALL_S: Final = 30.0
+#: How often a lander that runs by itself looks at an idle queue.
+POLL_S: Final = 1.0
+
+
+@frozen
+class Host:
+    """
+    The process in which the loop runs.
+
+    Attributes:
+        is_closing: Whether the loop is to end.
+        idle: Waits until there may be something new.
+        guard: Is held during each step.
+        has_tasks: It also runs tasks, which no error of the lander may end.
+    """
+
+    is_closing: Callable[[], bool]
+    idle: Callable[[], object]
+    guard: AbstractContextManager[object] = field(factory=nullcontext)
+    has_tasks: bool = False
 
 
 @define
 class LandingJob:
-    """A worker's lander, and the upkeep of its clone. One thread at a time may use it."""
+    """
+    A lander, and the upkeep of its clone. One thread at a time may use it.
+
+    Attributes:
+        role: With `--via mesh`, only a job that has this lands; the others just publish.
+        waiting: How many deliveries the last step has left in the queue.
+    """
 
     lander: Lander
+    role: RoleHolder | None = None
+    waiting: int = 0
     _queue: list[str] = field(factory=list)
     _stall_deadline_s: float = 0.0
     _swept: str | None = None
@@ -37,11 +70,48 @@ class LandingJob:
     def repository(self) -> Repository:
         return self.lander.repository
 
-    def step(self, client: Client) -> bool:
+    def run(self, connection: Connection, *, watch: bool, host: Host | None = None) -> None:
+        """
+        Take steps until stopped, or without *watch* until one of them decides nothing.
+
+        With *watch*, the loop outlasts any trouble of its own machine. Other errors, such as the
+        loss of the role, end it unless its *host* has tasks.
+        """
+        stopping, counts = connection.stopping, self.lander.counts
+        host = host or Host(stopping.is_set, lambda: stopping.wait(POLL_S))
+        while not host.is_closing():
+            decided = counts.total()
+            try:
+                with host.guard:
+                    if not host.is_closing():
+                        self.step(connection, connection.note)
+            except (MeshError, OSError) as caught:
+                error = as_mesh_error(caught)
+                if not (host.has_tasks or (watch and isinstance(error, LanderFailed | GitError))):
+                    raise with_general_code(error) from None
+                connection.note(f"landing: {error.message}")
+            if counts.total() == decided:
+                if not watch:
+                    return
+                host.idle()
+
+    def step(self, client: Client, note: Callable[[str], None] | None = None) -> bool:
         """Do what can be done now; return whether a delivery is still expected to land."""
-        self._publisher.step(client)
-        if self.lander.remote.via != VIA_MESH:
-            self.lander.land_all(client, lambda: self._publisher.step(client))
+
+        def upkeep() -> None:
+            try:
+                self._publisher.step(client)
+                if self.role is not None:
+                    self.role.maintain(client)
+            except (MeshError, OSError) as caught:
+                # A conflict means that another machine has taken over the role.
+                if (error := as_mesh_error(caught)).code == Conflict.code:
+                    raise
+                (note or client.echo)(f"landing: {error.message}")
+
+        upkeep()
+        if self.role is not None or self.lander.remote.via != VIA_MESH:
+            self.waiting = len(self.lander.land_all(client, upkeep))
         return self.is_expecting(client)
 
     def is_expecting(self, client: Client) -> bool:
@@ -55,14 +125,14 @@ class LandingJob:
         may_land = set(waiting) - set(self.lander.obstacles)
         return (
             is_moving
-            or self.lander.is_expecting
+            or self.lander.route.is_expecting
             or (bool(may_land) and now_s < self._stall_deadline_s)
         )
 
     def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
         """Delete the local branches of tasks that this clone worked on, once they are merged."""
         repository, worked = self.repository, self.repository.references(f"{WORKED}/")
-        state = f"{self._queue} {worked} {sorted(self.lander.merged_elsewhere)}"
+        state = f"{self._queue} {worked} {sorted(self.lander.route.merged_elsewhere)}"
         if not worked or state == self._swept:
             return
         self._swept = state
@@ -70,7 +140,7 @@ class LandingJob:
             tip = remote.fetch(client)
         except MeshError:
             return
-        rewritten = rewritten_deliveries(repository, tip) | self.lander.merged_elsewhere
+        rewritten = rewritten_deliveries(repository, tip) | self.lander.route.merged_elsewhere
         for reference in repository.references("refs/heads/mesh/"):
             task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
             if f"{WORKED}/{task}" in worked:

@@ -10,29 +10,30 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from attrs import define, field
 
-from mesh.core.errors import Conflict, LocalError, MeshError
+from mesh.core.errors import Conflict, MeshError
+from mesh.worker.backoff import Backoff
+from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.trailers import find_landing
+from mesh.worker.landing import waits
 from mesh.worker.landing.merge import Merger
-from mesh.worker.landing.target import (
-    LanderPaused,
-    TargetBranch,
-    TargetFails,
-    TargetJudge,
-    command_of,
-)
+from mesh.worker.landing.protection import Held
+from mesh.worker.landing.push import Direct
+from mesh.worker.landing.route import Route
+from mesh.worker.landing.target import TargetBranch, TargetJudge, command_of
 from mesh.worker.landing.turn_runner import NotPublished, PrerequisitePending, TurnRunner
+from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.pool import Pool
 from mesh.worker.protocols import Client
-from mesh.worker.queue.schedule import LANDER_PAUSED, TARGET_FAILING, Blame, Entry, Trouble
-from mesh.worker.shell import Shell, mask
+from mesh.worker.queue.schedule import LASTING_RETRY_S_MAX, Blame, Entry, TargetFails, Trouble
+from mesh.worker.shell import Shell
 
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
@@ -45,12 +46,8 @@ WATCH_S: Final = 10.0
 STOPPED_S: Final = 60.0
 #: The key of the turn that checks the target alone.
 _RECHECK: Final = ""
-_CODES: Final[dict[type[MeshError], str]] = {
-    TargetFails: TARGET_FAILING,
-    LanderPaused: LANDER_PAUSED,
-    NotPublished: "not_published",
-    PrerequisitePending: "prerequisite",
-}
+#: The codes that the node shows when nobody has recorded an obstacle.
+_UNEXPLAINED: Final = frozenset({"checking", "queued", "no_lander"})
 
 
 @define
@@ -60,8 +57,7 @@ class Lander:
 
     Attributes:
         open_merger: Returns the worktree of the job with this number.
-        counts: Turns by outcome: landed, unchanged or returned.
-        obstacles: Why queued tasks cannot land through this lander, by task id.
+        counts: Turns by outcome: landed, unchanged, proposed or returned.
     """
 
     target: TargetBranch
@@ -70,10 +66,10 @@ class Lander:
     check: str | None = None
     jobs: int = 1
     counts: Counter[str] = field(factory=Counter)
-    obstacles: dict[str, MeshError] = field(factory=dict)
-    #: Delivered commits that have landed without a trace in the target's history.
-    merged_elsewhere: frozenset[str] = frozenset()
+    route: Route = field(factory=Direct)
     _watch_at_s: float | None = None
+    #: The checks of a failing target that could not be made.
+    _rechecks: Backoff = field(factory=Backoff)
     _stopped_at_s: float = 0.0
 
     @property
@@ -85,16 +81,19 @@ class Lander:
         return self.remote.repository
 
     @property
-    def is_expecting(self) -> bool:
-        """Whether something outside the queue is running, after which there may be work."""
-        return False
+    def obstacles(self) -> dict[str, MeshError]:
+        """Why queued tasks cannot land through this lander, by task id."""
+        with self.target.lock:
+            return self.target.schedule.obstacles
+
+    def count(self, outcome: str) -> None:
+        with self.target.lock:
+            self.counts[outcome] += 1
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
         queue = client.call("landing_queue", self.target.selection)
         with self.target.lock:
             self.target.schedule.observe(list(map(_entry, queue)))
-            blocked = self.target.schedule.blocked
-            self.obstacles = {task: e for task, e in self.obstacles.items() if task in blocked}
         return queue
 
     def land_all(
@@ -104,26 +103,39 @@ class Lander:
         Take turns until no delivery can advance; return those that remain.
 
         *upkeep* is called between turns and during long ones. Nothing is done while another process
-        lands in this clone.
+        lands in this clone. Trouble of this machine becomes the wait of every delivery, and is
+        raised only if there is none.
         """
+
+        def between_turns() -> None:
+            upkeep()
+            self.route.poll(client)
+
+        try:
+            if not self.route.poll(client):
+                return self.queue(client)
+            queue = self._take_turns(client, between_turns)
+        except (OSError, GitError) as error:
+            if not (queue := self.queue(client)):
+                raise
+            self._block_all(client, queue, as_mesh_error(error))
+        else:
+            self._explain(client, queue)
+        return queue
+
+    def _take_turns(self, client: Client, upkeep: Callable[[], None]) -> list[QueuedDelivery]:
         if self.shell.clock.now() >= self._stopped_at_s:
             self._stopped_at_s = self.shell.clock.now() + STOPPED_S
             with suppress(MeshError):
                 self._accept_stopped(client)
         queue, recheck = self.queue(client), self._due_recheck(client)
-        if recheck is not None or self._next(queue, {}, set()) is not None:
-            with suppress(Busy), self.repository.lock("landing", wait=False):
-                mergers = [self.open_merger(job) for job in range(self.jobs)]
-                try:
-                    with closing(Pool(self.shell.clock)) as pool:
-                        self._dispatch(client, pool, mergers[::-1], recheck, upkeep)
-                finally:
-                    for merger in mergers:
-                        merger.close()
-            queue = self.queue(client)
-        if self.target.schedule.is_paused:
-            self._explain_pause(client, queue)
-        return queue
+        if recheck is None and self._next(queue, {}, set()) is None:
+            return queue
+        with suppress(Busy), self.repository.lock("landing", wait=False), ExitStack() as stack:
+            mergers = [stack.enter_context(closing(self.open_merger(n))) for n in range(self.jobs)]
+            pool = stack.enter_context(closing(Pool(self.shell.clock)))
+            self._dispatch(client, pool, mergers[::-1], recheck, upkeep)
+        return self.queue(client)
 
     def _accept_stopped(self, client: Client) -> None:
         """Record the pushes of landers that died, if their tasks have since left the queue."""
@@ -138,7 +150,7 @@ class Lander:
                 self.remote.clean_up(task, commit, delivered=merged)
                 landing = {"branch": branch, "commit": commit, "merged": merged}
                 client.call("landing_accept", {"node": task, **landing})
-                self.counts["landed"] += 1
+                self.count("landed")
                 client.echo(
                     f"landed {delivery['short']}  {delivery['title'][:50]}  ({commit[:12]} was "
                     f"pushed to {branch} although the task is stopped)"
@@ -189,46 +201,69 @@ class Lander:
             entry = self.target.schedule.next(entries, active, tried, self.shell.clock.now())
         return None if entry is None else queue[entries.index(entry)]
 
-    def _take_turn(self, judge: TargetJudge, delivery: QueuedDelivery) -> str:
-        return TurnRunner(judge, delivery).run()
-
     def _try(self, judge: TargetJudge, delivery: QueuedDelivery) -> bool:
         """Take a turn; return whether the delivery has left the queue."""
         try:
-            outcome = self._take_turn(judge, delivery)
-        except OSError as error:
-            failure = LocalError(f"the lander failed: {error}", hint="check its machine's disk")
-            self._block(judge.client, delivery, failure)
-        except MeshError as error:
+            outcome = TurnRunner(judge, delivery, self.route.destination(judge, delivery)).run()
+        except Held:
+            waits.report(judge.client, delivery["id"], None)
+        except (MeshError, OSError) as caught:
+            error = as_mesh_error(caught)
             # A conflict means that another lander has it, or that the task has changed.
-            if error.code != Conflict.code and not self.shell.stopping.is_set():
+            if error.code != Conflict.code:
                 self._block(judge.client, delivery, error)
         else:
-            with self.target.lock:
-                self.counts[outcome] += 1
+            self.count(outcome)
             return True
         return False
 
+    # -- waits ----------------------------------------------------------------------------------
+
     def _block(self, client: Client, delivery: QueuedDelivery, error: MeshError) -> None:
-        task, code = delivery["id"], _CODES.get(type(error), error.code)
+        """Put off the next turn at *delivery*, and report why."""
+        if self.shell.stopping.is_set():
+            return
+        last = self.obstacles.get(delivery["id"])
         with self.target.lock:
-            now_s, is_lasting = self.shell.clock.now(), not error.retryable
-            self.target.schedule.block(_entry(delivery), code, now_s, is_lasting=is_lasting)
-            last, self.obstacles[task] = self.obstacles.get(task), error
-        is_new = last is None or (type(last), last.code) != (type(error), error.code)
-        if is_new:
-            hint = f" — {error.hint}" if error.hint else ""
-            client.echo(f"waiting {delivery['short']}  {error.message}{hint}")
+            self.target.schedule.block(_entry(delivery), error, self.shell.clock.now())
+        if last is None or last.code != error.code:
+            client.echo(waits.line(delivery["short"], error))
         # The worker that could not publish the commit knows better why.
-        recorded = delivery["wait"] and delivery["wait"]["code"]
-        is_unexplained = recorded in {"checking", "queued", "no_lander"}
-        if is_unexplained or (
-            (code == TARGET_FAILING or is_new) and not isinstance(error, NotPublished)
-        ):
-            reason = {"message": mask(error.message)[:1_900], "hint": mask(error.hint)[:900]}
-            with suppress(MeshError):
-                arguments = {"node": task, "code": code, "needs_person": not error.retryable}
-                client.call("landing_wait", {**arguments, **reason})
+        is_others = _shown(delivery) not in {*_UNEXPLAINED, last and last.code}
+        if not (isinstance(error, NotPublished) and is_others):
+            waits.report(client, delivery["id"], error)
+
+    def _block_all(self, client: Client, queue: list[QueuedDelivery], error: MeshError) -> None:
+        for delivery in queue:
+            if not delivery["is_held"]:
+                self._block(client, delivery, error)
+
+    def _explain(self, client: Client, queue: list[QueuedDelivery]) -> None:
+        """Give a true reason to each delivery that gets no turn now."""
+        obstacles, queued = self.obstacles, {delivery["id"] for delivery in queue}
+        pause = None
+        if self.target.schedule.is_paused:
+            pause = self.target.trouble_error(command_of(self.check) or "")
+        for delivery in queue:
+            error = obstacles.get(delivery["id"])
+            if delivery["is_held"]:
+                continue
+            if error is None:
+                if pause is not None:
+                    self._block(client, delivery, pause)
+            elif not queued.issuperset(delivery["after"]):
+                # No turn will find out whether the earlier obstacle is gone.
+                if not isinstance(error, PrerequisitePending):
+                    self._block(client, delivery, PrerequisitePending())
+            elif _shown(delivery) in _UNEXPLAINED and self._still_holds(client, error):
+                # Another lander has ended the wait, and then stopped.
+                waits.report(client, delivery["id"], error)
+
+    def _still_holds(self, client: Client, error: MeshError) -> bool:
+        """Return False if another lander has found that the target passes again."""
+        if not isinstance(error, TargetFails):
+            return True
+        return client.call("landing_target", self.target.identity)["passed_at"] is None
 
     # -- a target that failed -------------------------------------------------------------------
 
@@ -241,7 +276,7 @@ class Lander:
             # A failure that an earlier process found must not stay on record after its cause.
             state = client.call("landing_target", self.target.identity)
             if state["failing"] or state["paused"]:
-                schedule.trouble = Trouble("", Blame.TARGET, 0, 0)
+                schedule.trouble = Trouble("", Blame.TARGET)
         self._watch_at_s = now_s if schedule.trouble is None else now_s + WATCH_S
         with suppress(MeshError):
             if schedule.trouble is not None:
@@ -251,22 +286,23 @@ class Lander:
         return None
 
     def _recheck(self, judge: TargetJudge, tip: str) -> bool:
-        with suppress(MeshError):
+        try:
             run = judge.judge(tip)
             judge.record(tip, run if run.has_failed else None)
+        except (MeshError, OSError) as error:
+            # Nothing was learnt about the target, and every turn would meet the same obstacle.
+            self._rechecks.pause(self.shell.clock.now(), WATCH_S, LASTING_RETRY_S_MAX)
+            self._watch_at_s = self._rechecks.due_s
+            self._block_all(judge.client, self.queue(judge.client), as_mesh_error(error))
+        else:
+            self._rechecks = Backoff()
             if not run.has_failed:
                 judge.client.echo(f"{self.remote.branch} passes the check")
         return False
 
-    def _explain_pause(self, client: Client, queue: list[QueuedDelivery]) -> None:
-        error = self.target.trouble_error(command_of(self.check) or "")
-        for delivery in queue:
-            if (
-                error is not None
-                and not delivery["is_held"]
-                and delivery["id"] not in self.obstacles
-            ):
-                self._block(client, delivery, error)
+
+def _shown(delivery: QueuedDelivery) -> str:
+    return delivery["wait"]["code"] if delivery["wait"] else "queued"
 
 
 def _entry(delivery: QueuedDelivery) -> Entry:

@@ -4,26 +4,25 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import tempfile
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import define
+from attrs import define, evolve
 
-from mesh.core.errors import Precondition
 from mesh.worker.git.preparation import prepare
-from mesh.worker.git.process import MECHANICAL, GitError
+from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.obstacles import LanderFailed
 from mesh.worker.shell import Shell, ShellResult
 
 #: These merges are scaffolding: only their trees land.
 _SCAFFOLDING: Final = ("--no-ff", "--commit", "--no-squash", "--no-gpg-sign")
-
-
-class SigningFailed(Precondition):
-    """Git is set to sign commits, and cannot."""
+#: With less free space than this, a failure says nothing about a delivery. A guess.
+FREE_BYTES_MIN: Final = 4 * 1024 * 1024
 
 
 def check_folder(repository: Repository, job: int) -> Path:
@@ -73,25 +72,39 @@ class Merger:
 
     def commit(self, tree: str, parents: list[str], message: str, *, author_of: str | None) -> str:
         """Create the commit that lands, signed if the user signs commits."""
-        git = self.worktree.repository.git
+        repository, git = self.worktree.repository, self.worktree.repository.git
         if author_of is not None:
             listed = git("rev-list", "--max-count=1", "--format=%an%n%ae", author_of).split("\n")
             git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
-        arguments = ["commit-tree", tree, *(word for parent in parents for word in ("-p", parent))]
-        if git.run("config", "--type=bool", "commit.gpgSign").output.strip() != "true":
-            return git(*arguments, stdin=message)
-        try:
-            return git(*arguments, "-S", stdin=message)
-        except GitError as error:
-            raise SigningFailed(
-                f"the commit cannot be signed: {error.message}",
-                hint="unlock the signing key on the lander's machine",
-            ) from error
+        return evolve(repository, git=git).commit_tree(tree, parents, message, must_sign=True)
 
     def run_check(self, commit: str) -> ShellResult:
-        """Run the check on a clean checkout of *commit*; return the last step, or a failed one."""
+        """
+        Run the check on a clean checkout of *commit*; return the last step, or a failed one.
+
+        Raises LanderFailed instead if it failed on a machine that is in trouble.
+        """
         assert self.check is not None
-        return self._prepare(commit) or self.shell.run(self.check, self.worktree.folder)
+        run = self._prepare(commit) or self.shell.run(self.check, self.worktree.folder)
+        if run.has_failed:
+            if not (self.worktree.folder / ".git").exists():
+                raise LanderFailed(
+                    f"the folder {self.worktree.folder} vanished during the check",
+                    hint="keep whatever cleans it away from it, or set XDG_CACHE_HOME",
+                )
+            self.require_space()
+        return run
+
+    def require_space(self) -> None:
+        """Raise LanderFailed if a disk that git or the check writes to is full."""
+        folders = self.worktree.repository.common, self.worktree.folder, Path(tempfile.gettempdir())
+        for folder in filter(Path.exists, folders):
+            usage = shutil.disk_usage(folder)
+            # Some file systems report no size at all.
+            if usage.total and usage.free < FREE_BYTES_MIN:
+                raise LanderFailed(
+                    f"the disk of {folder} is full", hint="free some space on the lander's machine"
+                )
 
     def open_for_push(self, commit: str) -> Worktree:
         """Check out exactly *commit* for the pre-push hook, with what the set-up installed."""

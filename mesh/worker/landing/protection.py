@@ -18,6 +18,10 @@ _FILES_MAX: Final = 20
 _REASON_CHARACTERS_MAX: Final = 500
 
 
+class Held(Conflict):
+    """The delivery has left the queue for a review."""
+
+
 def hold_for_review(
     client: Client,
     delivery: QueuedDelivery,
@@ -27,7 +31,7 @@ def hold_for_review(
     patch: str | None = None,
 ) -> None:
     """
-    Return if a person has approved the delivery; otherwise send it to review and raise Conflict.
+    Return if a person has approved the delivery; otherwise send it to review and raise Held.
 
     *reason* completes "is in review: …". With *patch*, an id of what would land now, only an
     approval that followed a hold for that same id counts.
@@ -39,7 +43,7 @@ def hold_for_review(
     if held["is_held"]:
         short = delivery["short"]
         client.echo(f"in review {short}  {reason} — to let it land: mesh review {short} --approve")
-        raise Conflict(f"task {short} waits for a person: {reason}")
+        raise Held(f"task {short} waits for a person: {reason}")
 
 
 def parse_protected(values: Sequence[str]) -> tuple[str, ...]:

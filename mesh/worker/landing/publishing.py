@@ -9,8 +9,11 @@ from attrs import define, field
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
+from mesh.worker.backoff import Backoff
 from mesh.worker.git.publishing import UNPUBLISHED
 from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
+from mesh.worker.landing import waits
+from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.protocols import Client
 
 #: The pause after a failure. It doubles up to a limit, which is higher if a person must act.
@@ -23,15 +26,6 @@ _ENDED: Final = ("done", "cancelled")
 
 
 @define
-class _Retry:
-    """When to try a commit again; *told* is the code of the wait that its task shows."""
-
-    pause_s: float = 0.0
-    due_s: float = 0.0
-    told: str | None = None
-
-
-@define
 class Publisher:
     """
     Publishes the commits of this clone that could not be published earlier.
@@ -40,16 +34,18 @@ class Publisher:
     """
 
     remote: Remote
-    _retries: dict[str, _Retry] = field(factory=dict)
+    _retries: dict[str, Backoff] = field(factory=dict)
 
     def step(self, client: Client) -> None:
         repository, folder = self.remote.repository, f"{UNPUBLISHED}/{self.remote.via}/"
         pending = repository.references(folder)
-        self._retries = {commit: self._retries.get(commit, _Retry()) for commit in pending.values()}
+        self._retries = {
+            commit: self._retries.get(commit, Backoff()) for commit in pending.values()
+        }
         for reference, commit in pending.items():
             branch = reference.removeprefix(folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            if client.clock.now() >= self._retries[commit].due_s:
+            if self._retries[commit].is_due(client.clock.now()):
                 with suppress(MeshError), repository.lock(task, wait=False):
                     if self._settle(client, task, branch, commit):
                         repository.git("update-ref", "-d", reference, commit)
@@ -66,21 +62,17 @@ class Publisher:
             with suppress(TargetVanished):
                 self.remote.fetch(client)
             self.remote.publish(client, task, branch, commit)
-        except MeshError as error:
+        except (MeshError, OSError) as caught:
+            error = as_mesh_error(caught)
             limit_s = OFFLINE_RETRY_S_MAX if error.retryable else RETRY_S_MAX
-            retry.pause_s = min(limit_s, max(RETRY_S, 2 * retry.pause_s))
-            retry.due_s = client.clock.now() + retry.pause_s
+            retry.pause(client.clock.now(), RETRY_S, limit_s)
             return self._report(client, task, commit, stage, error)
-        if retry.told is not None:
-            with suppress(MeshError):
-                client.call("landing_wait", {"node": task})
+        waits.report(client, task, None)
         return True
 
     def _report(self, client: Client, task: str, commit: str, stage: str, error: MeshError) -> bool:
         """Put *error* on the task if *commit* is its delivery; return whether to give up."""
-        retry, is_refused = self._retries[commit], isinstance(error, ChangeRefused)
-        if retry.told == error.code and not is_refused:
-            return False
+        is_refused = isinstance(error, ChangeRefused)
         if stage not in _DELIVERED or client.call("diff", {"node": task})["commit"] != commit:
             return is_refused and stage in {"waiting", "ready", "failed"}
         if is_refused and stage == "landing":
@@ -88,7 +80,5 @@ class Publisher:
             client.call("landing_reject", {"node": task, **refusal})
             client.echo(f"returned {task}  {error.message.splitlines()[0]}")
             return True
-        wait = {"code": error.code, "message": error.message, "hint": error.hint}
-        client.call("landing_wait", {"node": task, **wait, "needs_person": not error.retryable})
-        retry.told = error.code
+        waits.report(client, task, error)
         return False

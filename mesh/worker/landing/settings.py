@@ -127,9 +127,13 @@ class GitSettings:
         folder: Path,
         shell: Shell,
         under: str | None,
-        to_writer: Callable[[Lander], Lander] | None = None,
+        to_writer: Callable[[Lander], object] | None = None,
     ) -> tuple[Workspace, LandingJob | None]:
-        """Build the workspace of a worker that was started in *folder*, and its landing job."""
+        """
+        Build the workspace of a worker that was started in *folder*, and its landing job.
+
+        *to_writer* routes the lander through pull requests.
+        """
         if not self.uses_worktrees:
             with suppress(LocalError):
                 identity = Repository.open(folder).identity()
@@ -143,7 +147,8 @@ class GitSettings:
             return workspace, None
         lander = self.lander(repository, shell, under=under)
         if to_writer is not None:
-            lander, workspace.needs_pull_request = to_writer(lander), True
+            to_writer(lander)
+            workspace.needs_pull_request = True
         workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
         workspace.stacks = self.stack
         workspace.protect = self.protect

@@ -13,21 +13,29 @@ from mesh.worker import confinement
 from mesh.worker.git import trailers
 from mesh.worker.git.remote import Remote
 from mesh.worker.landing.merge import Merger
+from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
-from mesh.worker.queue.schedule import Blame, Schedule
+from mesh.worker.queue.schedule import Blame, LanderPaused, Schedule, TargetFails
 from mesh.worker.shell import ShellResult, mask
 
 #: Output quoted in the log. The attached file has more.
 _QUOTED_CHARACTERS_MAX: Final = 2_900
 
 
-class TargetFails(Precondition):
-    """The check fails on the target alone."""
+class CheckCannotRun(Obstacle, Precondition):
+    """The check needs a program that this machine lacks."""
 
+    code = "check_cannot_run"
+    is_shared = True
+    exits_as = Precondition
 
-class LanderPaused(Precondition):
-    """The check fails on the target here, but passes on another machine."""
+    @classmethod
+    def of(cls, run: ShellResult) -> CheckCannotRun:
+        return cls(
+            f"`{mask(run.command)}` cannot run on this machine: {quoted(run)[-300:]}",
+            hint="correct the command, or install what it needs",
+        )
 
 
 @frozen
@@ -84,14 +92,16 @@ class TargetJudge:
     client: Client
 
     def judge(self, commit: str) -> ShellResult:
-        """Check *commit*, once more if it fails, and return the last run."""
+        """Check *commit*, once more if it fails, and return the last run. Raises CheckCannotRun."""
         turn = steps.Turn(self.target.schedule, has_check=True, patience_s=0)
         event: steps.Event = steps.OnlyTarget(self.merger.tree_of(commit))
         result = None
-        while isinstance(self.step(turn, event), steps.Check):
+        while isinstance(action := self.step(turn, event), steps.Check):
             result = self.merger.run_check(commit)
-            event = steps.Checked(not result.has_failed)
+            event = steps.Checked(result.code)
         assert result is not None
+        if isinstance(action, steps.CannotRun):
+            raise CheckCannotRun.of(result)
         return result
 
     def step(self, turn: steps.Turn, event: steps.Event) -> steps.Action:

@@ -11,14 +11,15 @@ from attrs import define, field
 from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.remote import ChangeRefused, Remote
+from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import name_files
-from mesh.worker.git.worktree import Worktree
-from mesh.worker.landing import vetting
+from mesh.worker.landing import vetting, waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
-from mesh.worker.landing.target import TargetJudge, command_of, quoted
+from mesh.worker.landing.route import Candidate, Destination, Ending, Landed, Proposed
+from mesh.worker.landing.target import CheckCannotRun, TargetJudge, command_of, quoted
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, mask
@@ -28,25 +29,40 @@ if TYPE_CHECKING:
 
 #: How often a turn that waits for the deliveries ahead looks at the queue.
 AWAIT_POLL_S: Final = 0.25
-#: Shell exit codes for a program that is missing or not executable.
-_CANNOT_RUN: Final = (126, 127)
 _FILES_MAX: Final = 20
 
 
-class NotPublished(Unavailable):
+class NotPublished(Obstacle, Unavailable):
     """The delivered commit has not reached this clone."""
 
+    code = "not_published"
+    exits_as = Unavailable
 
-class PrerequisitePending(Unavailable):
+
+class PrerequisitePending(Obstacle, Unavailable):
     """A delivery is stacked on one that has not landed."""
+
+    code = "prerequisite"
+    exits_as = Unavailable
+
+    def __init__(self) -> None:
+        super().__init__("a prerequisite has to land first", hint="see: mesh report")
+
+
+class CheckMissing(Obstacle, Precondition):
+    """A delivery must pass a check, and this lander has none."""
+
+    code = "check_missing"
+    exits_as = Precondition
 
 
 @define
 class TurnRunner:
-    """Lands or returns one delivery, or raises the MeshError for which it waits."""
+    """Lands, proposes or returns one delivery, or raises the MeshError for which it waits."""
 
     judge: TargetJudge
     delivery: QueuedDelivery
+    destination: Destination
     _tip: str = ""
     #: The claimed deliveries ahead, at the last merge.
     _ahead: list[QueuedDelivery] = field(factory=list)
@@ -70,7 +86,7 @@ class TurnRunner:
         return {"node": self.delivery["id"]}
 
     def run(self) -> str:
-        """Return the outcome: `landed`, `unchanged` or `returned`."""
+        """Return the outcome: `landed`, `unchanged`, `proposed` or `returned`."""
         delivery, merger = self.delivery, self.judge.merger
         self._require_means()
         self._client.call("landing_claim", {**self._task, "commit": delivery["commit"]})
@@ -82,19 +98,19 @@ class TurnRunner:
         )
         try:
             outcome = self._perform(steps.Merge(predict=True))
-            while not isinstance(outcome, str):
+            while not isinstance(outcome, Ending):
                 outcome = self._perform(self.judge.step(turn, outcome))
+            return self._settle(outcome)
         except BaseException:
             with suppress(MeshError):
                 self._client.call("landing_release", self._task)
             raise
-        return outcome
 
     def _require_means(self) -> None:
         """Raise unless this lander has the check and the commit, before it writes a claim."""
         delivery, remote, client = self.delivery, self._remote, self._client
         if delivery["needs_check"] and self.judge.merger.check is None:
-            raise Precondition(
+            raise CheckMissing(
                 "the task must pass a check before it is merged, but this command has none",
                 hint="pass --check COMMAND",
             )
@@ -110,7 +126,7 @@ class TurnRunner:
                 hint="it lands when that machine is back online; or run `mesh land` in its clone",
             )
 
-    def _perform(self, action: steps.Action) -> steps.Event | str:
+    def _perform(self, action: steps.Action) -> steps.Event | Ending:
         match action:
             case steps.Merge(predict):
                 return self._fetch_and_merge(predict=predict)
@@ -124,6 +140,9 @@ class TurnRunner:
                 return self._return(action)
             case steps.TargetJudged(_, is_fresh):
                 raise self._target_error(is_fresh=is_fresh)
+            case steps.CannotRun():
+                assert self._target_run is not None
+                raise CheckCannotRun.of(self._target_run)
             case steps.GiveUp():
                 raise Unavailable(
                     f"{self._remote.branch} moved before each of {steps.RACES_MAX} pushes"
@@ -140,20 +159,22 @@ class TurnRunner:
         for at, other in enumerate(queue):
             if (other["id"], other["commit"]) == key and not other["is_held"]:
                 self.delivery = other
-                return queue[:at]
+                return queue[:at] if self.destination.is_ordered else []
         raise Conflict(f"task {self.delivery['short']} is no longer this lander's to land")
 
-    def _fetch_and_merge(self, *, predict: bool) -> steps.Event | str:
+    def _fetch_and_merge(self, *, predict: bool) -> steps.Event | Ending:
         # The queue first: a delivery that has left it is then in the fetched target.
         self._ahead = self._claimed_ahead()
         delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
         tip = self._tip = self._remote.fetch(self._client)
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
-            return self._accept_found(*landed)
+            return self._found(*landed)
         base, included = self._predict() if predict else (tip, set())
         if not included.issuperset(delivery["after"]):
-            raise PrerequisitePending("a prerequisite has to land first", hint="see: mesh report")
+            raise PrerequisitePending
         vetted = vetting.vet(self._client, repository, delivery, base)
+        if isinstance(vetted, Vetted):
+            vetted = self.destination.extend(base, vetted)
         merge = merger.merge(base, vetted.commit) if isinstance(vetted, Vetted) else []
         tree = merger.tree_of(merge) if isinstance(merge, str) else None
         if base != tip:
@@ -181,13 +202,13 @@ class TurnRunner:
         vetted: Vetted | Rejected | Unchanged | OnTarget,
         merge: str | list[str],
         tree: str | None,
-    ) -> steps.Event | str:
+    ) -> steps.Event | Ending:
         merger, tip, delivered = self.judge.merger, self._tip, self.delivery["commit"]
         target_tree = merger.tree_of(tip)
         if isinstance(vetted, Rejected):
-            return self._reject(vetted)
+            return vetted
         if isinstance(vetted, OnTarget):
-            return self._accept_found(tip, delivered or tip)
+            return self._found(tip, delivered or tip)
         if isinstance(vetted, Unchanged) or tree == target_tree:
             return self._unchanged()
         self._vetted, self._conflicts = vetted, [] if isinstance(merge, str) else merge
@@ -203,15 +224,16 @@ class TurnRunner:
     # -- checking -------------------------------------------------------------------------------
 
     def _check(self, *, on_target: bool) -> steps.Checked:
-        merger, wait = self.judge.merger, self.delivery["wait"]
-        if wait is not None and wait["code"] not in {"checking", "queued"}:
-            self._client.call("landing_wait", self._task)
+        merger = self.judge.merger
+        # A check can take an hour, during which an earlier obstacle would be a false reason.
+        if self.delivery["wait"] is None or self.delivery["wait"]["code"] != "checking":
+            waits.report(self._client, self.delivery["id"], None)
         result = merger.run_check(self._tip if on_target else self._merge)
         if on_target:
             self._target_run = result
         else:
             self._runs[merger.tree_of(self._merge)] = result
-        return steps.Checked(not result.has_failed)
+        return steps.Checked(result.code)
 
     def _await(self, until_s: float) -> steps.Woken:
         known = [(other["id"], other["commit"]) for other in self._ahead]
@@ -250,18 +272,13 @@ class TurnRunner:
     def _target_error(self, *, is_fresh: bool) -> MeshError:
         run = self._target_run
         if is_fresh and run is not None:
-            if run.code in _CANNOT_RUN:
-                return Precondition(
-                    f"`{mask(run.command)}` cannot run on this machine: {quoted(run)[-300:]}",
-                    hint="correct the command, or install what it needs",
-                )
             self.judge.record(self._tip, run, self.delivery["id"])
         error = self.judge.target.trouble_error(command_of(self.judge.merger.check) or "")
         return error or Unavailable(f"{self._remote.branch} has changed during its check")
 
     # -- ending the turn ------------------------------------------------------------------------
 
-    def _push(self, *, is_flaky: bool) -> steps.Event | str:
+    def _push(self, *, is_flaky: bool) -> steps.Event | Ending:
         merger, delivery, remote = self.judge.merger, self.delivery, self._remote
         assert self._vetted is not None
         commands = filter(None, (merger.check, merger.setup) if merger.check else ())
@@ -273,7 +290,7 @@ class TurnRunner:
         protected = self.judge.target.protect
         with self._run_upload() as upload:
             require_unprotected(self._client, delivery, self._vetted.files, protected)
-            worktree = self._open_for_push()
+            self.destination.prepare(self._merge)
             self._client.call("landing_sync", {})
             details = {
                 "flaky": is_flaky,
@@ -281,32 +298,7 @@ class TurnRunner:
                 "upload": upload and as_pairs(upload),
             }
             self._write_receipt(self._merge, outcome=outcome, **details)
-        return self._send(worktree, is_flaky=is_flaky, check_files=names)
-
-    def _open_for_push(self) -> Worktree | None:
-        return self.judge.merger.open_for_push(self._merge)
-
-    def _send(
-        self,
-        worktree: Worktree | None,
-        *,
-        is_flaky: bool,
-        check_files: list[str],  # noqa: ARG002 - for pull requests
-    ) -> steps.Event | str:
-        merger, delivery, remote = self.judge.merger, self.delivery, self._remote
-        try:
-            if not remote.push(
-                self._client, self._merge, onto=self._tip, worktree=worktree, task=delivery["id"]
-            ):
-                return steps.Raced()
-        except ChangeRefused as error:
-            return self._reject(Rejected(mask(error.message), "refused"))
-        with self.judge.target.lock:
-            self.judge.target.schedule.pushed()
-        outcome = self._accept(self._merge, delivery["commit"], " (flaky)" if is_flaky else "")
-        if merger.check:
-            self.judge.record(self._merge, None)
-        return outcome
+        return self.destination.send(Candidate(self._tip, self._merge, is_flaky, tuple(names)))
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
         """Record a receipt. Raises Conflict if the delivery may no longer land."""
@@ -315,68 +307,75 @@ class TurnRunner:
         checked = {"tree": merger.tree_of(commit), "command": command_of(merger.check)}
         self._client.call("landing_receipt", {**self._task, **what, **checked, **details})
 
-    def _accept_found(self, commit: str, merged: str) -> str:
-        """Complete a task whose work is on the target, after a check if no lander has made one."""
+    def _found(self, commit: str, merged: str) -> Landed:
+        """End a turn whose work is on the target, after a check if no lander has made one."""
         if commit in self.delivery["receipts"]:
-            return self._accept(commit, merged)
+            return Landed(commit, merged)
         outcome = "unchecked"
         if self.judge.merger.check is not None:
-            run = self.judge.judge(commit)
-            self._attach(run)
-            outcome = "failed" if run.has_failed else "passed"
-            if commit == self._tip and run.code not in _CANNOT_RUN:
-                self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
+            # The commit may be older than the check, so waiting might never help.
+            with suppress(CheckCannotRun):
+                run = self.judge.judge(commit)
+                self._attach(run)
+                outcome = "failed" if run.has_failed else "passed"
+                if commit == self._tip:
+                    self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
         self._write_receipt(commit, outcome=outcome, found=True)
         later = "" if outcome == "unchecked" else f"; the check has since {outcome}"
-        return self._accept(commit, merged, f" (found there unchecked{later})")
+        return Landed(commit, merged, f" (found there unchecked{later})")
 
-    def _unchanged(self) -> str:
-        """Complete a task that changes nothing, unless it was to repair a target that fails."""
+    def _unchanged(self) -> Landed | Rejected:
+        """End a turn that changes nothing, which is no repair of a target that still fails."""
         if not self.delivery["is_repair"] or self.judge.merger.check is None:
-            return self._accept(self._tip, None)
-        run = self._target_run = self.judge.judge(self._tip)
-        if run.code in _CANNOT_RUN:
-            raise self._target_error(is_fresh=True)
-        if run.has_failed:
-            self._attach(run)
-            ending = f"nothing was changed, and `{mask(run.command)}` still {run.ending}"
-            return self._reject(Rejected(f"{ending} on {self._remote.branch}:\n{quoted(run)}"))
-        outcome = self._accept(self._tip, None)
-        self.judge.record(self._tip, None)
-        return outcome
+            return Landed(self._tip, None)
+        run = self.judge.judge(self._tip)
+        if not run.has_failed:
+            return Landed(self._tip, None, has_passed=True)
+        self._attach(run)
+        ending = f"nothing was changed, and `{mask(run.command)}` still {run.ending}"
+        return Rejected(f"{ending} on {self._remote.branch}:\n{quoted(run)}")
 
-    def _accept(self, commit: str, merged: str | None, note: str = "") -> str:
-        branch, task = self._remote.branch, self.delivery["id"]
-        # First, so that a crash cannot leave the task's branches on the server.
-        self._remote.clean_up(task, commit, delivered=merged or self.delivery["commit"])
-        arguments = {**self._task, "branch": branch, "commit": commit, "merged": merged}
-        self._client.call("landing_accept", arguments)
-        if merged is None:
-            self._client.echo(f"✓ no changes {self._name}  (nothing to merge into {branch})")
-            return "unchanged"
-        self._client.echo(f"✓ landed {self._name}  ({commit[:12]} on {branch}){note}")
-        return "landed"
-
-    def _return(self, action: steps.Return) -> str:
+    def _return(self, action: steps.Return) -> Rejected:
         branch = self._remote.branch
         if action.is_conflict:
             reason = f"merge conflict with {branch} in {name_files(self._conflicts)}"
-            return self._reject(Rejected(reason, "conflict", tuple(self._conflicts)))
+            return Rejected(reason, "conflict", tuple(self._conflicts))
         if action.target_passed:
             self.judge.record(self._tip, None)
         run = self._attach_run()
         assert run is not None
         ending = f"`{mask(run.command)}` {run.ending} after the merge with {branch}"
-        return self._reject(Rejected(f"{ending}:\n{quoted(run)}"))
+        return Rejected(f"{ending}:\n{quoted(run)}")
 
-    def _reject(self, rejected: Rejected) -> str:
-        files = [valid_unicode(name)[-200:] for name in rejected.files[:_FILES_MAX]]
-        why = {"reason": rejected.reason, "cause": rejected.cause, "files": files}
-        self._client.call(
-            "landing_reject", {**self._task, "commit": self.delivery["commit"], **why}
-        )
-        self._client.echo(f"returned {self._name}  {rejected.reason.splitlines()[0].rstrip(':')}")
-        return "returned"
+    def _settle(self, ending: Ending) -> str:
+        """Tell the node how the turn has ended. No other step accepts or rejects a delivery."""
+        client, branch, delivered = self._client, self._remote.branch, self.delivery["commit"]
+        match ending:
+            case Landed(commit, merged, note):
+                # First, so that a crash cannot leave the task's branches on the server.
+                self._remote.clean_up(self.delivery["id"], commit, delivered=merged or delivered)
+                landing = {"branch": branch, "commit": commit, "merged": merged}
+                client.call("landing_accept", {**self._task, **landing})
+                if merged is None:
+                    client.echo(f"✓ no changes {self._name}  (nothing to merge into {branch})")
+                else:
+                    client.echo(f"✓ landed {self._name}  ({commit[:12]} on {branch}){note}")
+                if ending.has_passed:
+                    self.judge.record(commit, None)
+                return "unchanged" if merged is None else "landed"
+            case Proposed(url, is_new):
+                client.echo(f"{'opened' if is_new else 'updated'} pull request {self._name}  {url}")
+                return "proposed"
+            case Rejected(reason, cause, files):
+                # On a full disk, git's answers and the hooks' refusals prove nothing.
+                self.judge.merger.require_space()
+                names = [valid_unicode(name)[-200:] for name in files[:_FILES_MAX]]
+                why = {"reason": reason, "cause": cause, "files": names}
+                client.call("landing_reject", {**self._task, "commit": delivered, **why})
+                client.echo(f"returned {self._name}  {reason.splitlines()[0].rstrip(':')}")
+                return "returned"
+            case _:
+                assert_never(ending)
 
     @property
     def _name(self) -> str:

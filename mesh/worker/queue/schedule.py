@@ -8,6 +8,11 @@ from typing import Final
 
 from attrs import define, field, frozen
 
+from mesh.core.errors import MeshError, Precondition
+from mesh.core.workers import TARGET_FAILING
+from mesh.worker.backoff import Backoff
+from mesh.worker.obstacles import Obstacle
+
 #: Claimed deliveries at which no further one is claimed. The values are Zuul's defaults.
 WINDOW_MAX: Final = 20
 WINDOW_MIN: Final = 3
@@ -16,15 +21,32 @@ WINDOW_MIN: Final = 3
 RETRY_S: Final = 2.0
 RETRY_S_MAX: Final = 60.0
 LASTING_RETRY_S_MAX: Final = 300.0
+#: A delivery for which another one tries still gets a turn this often, in case the obstacle has
+#: become the other's alone. A guess.
+SHARED_RETRY_S: Final = 900.0
 #: The pause before a target that failed is checked again although it has not moved. It doubles.
 RECHECK_S: Final = 30.0
 RECHECK_S_MAX: Final = 1_800.0
 #: Passed trees that are remembered.
 PASSES_MAX: Final = 256
-TARGET_FAILING: Final = "target_failing"
-LANDER_PAUSED: Final = "lander_paused"
-#: Obstacles that every delivery would meet, so that one of them tries for all.
-_SHARED: Final = frozenset({"offline", "credentials_refused", "target_vanished", "target_refused"})
+
+
+class TargetTrouble(Obstacle, Precondition):
+    """The check fails on the target alone. A delivery waits until that changes."""
+
+    exits_as = Precondition
+
+
+class TargetFails(TargetTrouble):
+    """No machine is known to pass the target."""
+
+    code = TARGET_FAILING
+
+
+class LanderPaused(TargetTrouble):
+    """The target passes on another machine."""
+
+    code = "lander_paused"
 
 
 class Blame(Enum):
@@ -56,16 +78,15 @@ class Trouble:
 
     tree: str
     blame: Blame
-    pause_s: float
-    recheck_at_s: float
+    recheck: Backoff = field(factory=Backoff)
 
 
 @frozen
-class _Obstacle:
+class _Blocked:
     commit: str | None
-    code: str
-    pause_s: float
-    retry_at_s: float
+    error: MeshError
+    at_s: float
+    retry: Backoff
 
 
 @define
@@ -80,7 +101,7 @@ class Schedule:
     passes: dict[str, bool] = field(factory=dict)
     trouble: Trouble | None = None
     window: int = WINDOW_MAX
-    _obstacles: dict[str, _Obstacle] = field(factory=dict)
+    _blocked: dict[str, _Blocked] = field(factory=dict)
     _held: frozenset[str] = frozenset()
 
     @property
@@ -88,17 +109,17 @@ class Schedule:
         return self.trouble is not None and self.trouble.blame is Blame.MACHINE
 
     @property
-    def blocked(self) -> Collection[str]:
-        """The tasks whose last turn here met an obstacle."""
-        return self._obstacles.keys()
+    def obstacles(self) -> dict[str, MeshError]:
+        """What the last turn here at each task has met, if anything."""
+        return {task: blocked.error for task, blocked in self._blocked.items()}
 
     def observe(self, queue: Sequence[Entry]) -> None:
         """Forget the obstacles of deliveries that have left the queue."""
         present = {(entry.task, entry.commit) for entry in queue}
-        self._obstacles = {
-            task: obstacle
-            for task, obstacle in self._obstacles.items()
-            if (task, obstacle.commit) in present
+        self._blocked = {
+            task: blocked
+            for task, blocked in self._blocked.items()
+            if (task, blocked.commit) in present
         }
         # A lander with a small window gets few turns, so others' progress widens it too.
         self._widen(len(self._held - {entry.task for entry in queue}))
@@ -113,30 +134,39 @@ class Schedule:
             return None
         represented: set[str] = set()
         for entry in queue:
-            obstacle = self._obstacles.get(entry.task)
-            if obstacle is not None and obstacle.code in _SHARED:
-                if obstacle.code in represented:
-                    continue
-                represented.add(obstacle.code)
-            is_due = obstacle is None or obstacle.retry_at_s <= now_s
-            is_free = entry.task not in claimed and entry.task not in skip
-            if is_due and is_free and claimed.issuperset(entry.after):
+            # Only a delivery that can have a turn may try for others.
+            if entry.is_held or not claimed.issuperset(entry.after):
+                continue
+            is_due = self._is_due(self._blocked.get(entry.task), represented, now_s)
+            if is_due and entry.task not in active and entry.task not in skip:
                 return entry
         return None
 
-    def block(self, entry: Entry, code: str, now_s: float, *, is_lasting: bool) -> None:
-        """Record that a turn met an obstacle. One of the target lasts until the target changes."""
-        last = self._obstacles.get(entry.task)
-        limit_s = LASTING_RETRY_S_MAX if is_lasting else RETRY_S_MAX
-        pause_s = RETRY_S if last is None or last.code != code else min(limit_s, 2 * last.pause_s)
-        waits_for_target = code in {TARGET_FAILING, LANDER_PAUSED} and self.trouble is not None
-        retry_at_s = float("inf") if waits_for_target else now_s + pause_s
-        self._obstacles[entry.task] = _Obstacle(entry.commit, code, pause_s, retry_at_s)
+    def _is_due(self, blocked: _Blocked | None, represented: set[str], now_s: float) -> bool:
+        """*represented* collects the shared obstacles for which a delivery ahead tries."""
+        if blocked is None:
+            return True
+        error = blocked.error
+        if isinstance(error, TargetTrouble) and self.trouble is not None:
+            return False
+        if isinstance(error, Obstacle) and error.is_shared:
+            if error.code in represented:
+                return now_s >= blocked.at_s + SHARED_RETRY_S
+            represented.add(error.code)
+        return blocked.retry.is_due(now_s, error.code)
+
+    def block(self, entry: Entry, error: MeshError, now_s: float) -> None:
+        """Record that a turn met an obstacle."""
+        last = self._blocked.get(entry.task)
+        retry = Backoff() if last is None else last.retry
+        limit_s = RETRY_S_MAX if error.retryable else LASTING_RETRY_S_MAX
+        retry.pause(now_s, RETRY_S, limit_s, error.code)
+        self._blocked[entry.task] = _Blocked(entry.commit, error, now_s, retry)
 
     def pushed(self) -> None:
         """Record a landing, which shows that the target passes and accepts pushes."""
         self.trouble = None
-        self._obstacles.clear()
+        self._blocked.clear()
 
     def checked(self, tree: str, *, passed: bool, is_flaky: bool = False) -> None:
         if not passed:
@@ -159,7 +189,7 @@ class Schedule:
     def must_recheck(self, tree: str, now_s: float) -> bool:
         """Return whether a target that failed is due for another check, now that it has *tree*."""
         trouble = self.trouble
-        return trouble is not None and (tree != trouble.tree or now_s >= trouble.recheck_at_s)
+        return trouble is not None and (tree != trouble.tree or trouble.recheck.is_due(now_s))
 
     def is_known_to_fail(self, tree: str, now_s: float) -> bool:
         return self.trouble is not None and not self.must_recheck(tree, now_s)
@@ -168,14 +198,12 @@ class Schedule:
         """Record a fresh check of the target; *blame* is None if it passed."""
         last = self.trouble
         is_same = last is not None and (last.tree, last.blame) == (tree, blame)
-        if blame is None:
-            self.trouble = None
-        else:
-            pause_s = min(RECHECK_S_MAX, 2 * last.pause_s) if last and is_same else RECHECK_S
-            self.trouble = Trouble(tree, blame, pause_s, now_s + pause_s)
         if not is_same:
-            self._obstacles = {
-                task: obstacle
-                for task, obstacle in self._obstacles.items()
-                if obstacle.code not in {TARGET_FAILING, LANDER_PAUSED}
+            self.trouble = None if blame is None else Trouble(tree, blame)
+            self._blocked = {
+                task: blocked
+                for task, blocked in self._blocked.items()
+                if not isinstance(blocked.error, TargetTrouble)
             }
+        if self.trouble is not None:
+            self.trouble.recheck.pause(now_s, RECHECK_S, RECHECK_S_MAX)

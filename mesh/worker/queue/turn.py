@@ -7,6 +7,7 @@ One turn at a delivery, and whose fault a failed check is.
 | fails once, passes    |                  | push, as flaky                              |
 | fails twice           | passes           | return the task                             |
 | fails twice           | fails twice      | wait; the node says if it is this machine   |
+| fails twice           | cannot run       | wait; this machine lacks a program          |
 | conflicts             |                  | return the task, without using an attempt   |
 
 A remembered pass only authorizes a push: the task is blamed only after a fresh run on the target.
@@ -26,6 +27,8 @@ from mesh.worker.queue.schedule import Schedule
 RUNS_MAX: Final = 2
 #: Lost push races after which a delivery goes back into the queue.
 RACES_MAX: Final = 8
+#: A shell's exit codes for a program that is not executable, or missing.
+_CANNOT_RUN: Final = (126, 127)
 
 
 @frozen
@@ -46,9 +49,9 @@ class OnlyTarget:
 
 @frozen
 class Checked:
-    """Event: the check has ended."""
+    """Event: the check has ended with this exit *code*, or None after its time limit."""
 
-    passed: bool
+    code: int | None
 
 
 @frozen
@@ -109,11 +112,16 @@ class TargetJudged:
 
 
 @frozen
+class CannotRun:
+    """End: the check cannot be started even on the target, which says nothing about the target."""
+
+
+@frozen
 class GiveUp:
     """End: the target has moved before each of `RACES_MAX` pushes."""
 
 
-Action = Merge | Check | Await | Push | Return | TargetJudged | GiveUp
+Action = Merge | Check | Await | Push | Return | TargetJudged | CannotRun | GiveUp
 
 
 @define
@@ -123,7 +131,8 @@ class Turn:
 
     Attributes:
         patience_s: How long to wait for the deliveries ahead.
-        is_repair: The delivery is to fix the target, and so is judged by its merge alone.
+        is_repair: The delivery is to fix the target, and so is judged by its merge alone, if
+            the check can run.
     """
 
     schedule: Schedule
@@ -135,6 +144,8 @@ class Turn:
     _tree: str = ""
     _is_on_target: bool = False
     _failures: Counter[str] = field(factory=Counter)
+    #: The trees on which the last run could not start.
+    _unstarted: set[str] = field(factory=set)
     _until_s: float | None = None
     _races: int = 0
 
@@ -146,8 +157,8 @@ class Turn:
             case OnlyTarget(tree):
                 self._merged = None
                 return self._check(tree, on_target=True)
-            case Checked(passed):
-                return self._on_check(now_s, passed=passed)
+            case Checked(code):
+                return self._on_check(code, now_s)
             case Woken():
                 return self._merge(now_s)
             case Raced():
@@ -174,16 +185,18 @@ class Turn:
             if self._until_s is None:
                 self._until_s = now_s + self.patience_s
             return Await(self._until_s)
-        if tree is None or (is_open and self.is_repair):
+        has_run = tree not in self._unstarted
+        if tree is None or (is_open and self.is_repair and has_run):
             return Return(is_conflict=tree is None)
         if not is_open:
             return Push(is_flaky=passes.get(tree, False))
-        if self.schedule.is_known_to_fail(merged.target, now_s):
+        if has_run and self.schedule.is_known_to_fail(merged.target, now_s):
             return TargetJudged(passed=False, is_fresh=False)
         return self._check(merged.target, on_target=True)
 
-    def _on_check(self, now_s: float, *, passed: bool) -> Action:
-        tree = self._tree
+    def _on_check(self, code: int | None, now_s: float) -> Action:
+        tree, passed = self._tree, code == 0
+        (self._unstarted.add if code in _CANNOT_RUN else self._unstarted.discard)(tree)
         self.schedule.checked(tree, passed=passed, is_flaky=self._failures[tree] > 0)
         self._failures[tree] += not passed
         if not self._is_on_target:
@@ -191,7 +204,9 @@ class Turn:
             return self._on_merge(self._merged, now_s)
         if not passed and self._failures[tree] < RUNS_MAX:
             return Check(on_target=True)
-        if not passed or self._merged is None:
+        if tree in self._unstarted:
+            return CannotRun()
+        if self._merged is None or not (passed or self.is_repair):
             return TargetJudged(passed)
         self.schedule.narrow()
-        return Return(is_conflict=False, target_passed=True)
+        return Return(is_conflict=False, target_passed=passed)

@@ -126,7 +126,7 @@ def watch_for_an_hour(team, worker):
     clock = worker.client.clock = Later()
     team.site.front.served.clear()
     for _ in range(120):
-        worker.lander.poll(worker.client)
+        worker.lander.route.poll(worker.client)
         clock.passed_s += 30
     statuses = [status for _, status in team.site.front.served]
     return len(statuses) - statuses.count(304), len(statuses)

@@ -111,7 +111,7 @@ def test_a_queued_or_outdated_pull_request_is_not_done_yet(team):
     team.push("main", "echo b > b")
     eventually(lambda: (worker.land(), team.site.queue)[1])
     assert team.site.git(f"git show {team.head(task)}:b") == "b"
-    assert team.person.stage(task) == "landing" and worker.lander.is_expecting
+    assert team.person.stage(task) == "landing" and worker.lander.route.is_expecting
     team.site.merge(1)
     reaches(team, worker, task, "done")
 
@@ -261,7 +261,7 @@ def test_only_one_of_the_machines_with_a_token_writes(team):
     served = len(team.site.front.served)
     second.land()
     assert len(team.site.front.served) == served and team.site.pull_numbers() == [1]
-    first.lander.resign(first.client)
+    first.lander.route.resign(first.client)
     team.site.merge(1)
     team.nodes.agree()
     second.land()
@@ -370,10 +370,8 @@ def test_instead_of_moves_an_open_pull_request(team):
         worker.lander.repository, team.shell, instead_of="main"
     )
     variables = {"GH_TOKEN": team.site.token()}
-    writer = ForgeSettings(variables=variables, url=team.site.url, poll_s=0, merge=True).writer(
-        lander
-    )
-    writer.land_all(worker.client)
+    ForgeSettings(variables=variables, url=team.site.url, poll_s=0, merge=True).writer(lander)
+    lander.land_all(worker.client)
     assert team.person.show(task)["landing"]["branch"] == "next"
     assert team.site.git("git show next:a") == "a"
 

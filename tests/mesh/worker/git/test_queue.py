@@ -301,6 +301,7 @@ def test_a_squash_is_one_commit_with_the_template_and_lands_once(worker, origin,
 class Wrapped:
     def __init__(self, client, call):
         self.call, self.call_once, self.echo = call, client.call_once, client.echo
+        self.clock = client.clock
 
 
 @pytest.mark.full

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.worker.landing.push import Push
 from mesh.worker.landing.turn_runner import TurnRunner
 from tests.mesh.worker.git.projects import landed_titles, sh
 
@@ -26,7 +27,7 @@ def cancel_after_crash(worker, monkeypatch, step, level="task", **options):
     task = first.client.new("Add a", under=project)
     first.do(task, "echo a > a")
     with monkeypatch.context() as patch, pytest.raises(Died):
-        patch.setattr(TurnRunner, step, die)
+        patch.setattr(*step, die)
         first.land()
     first.client.call("cancel", {"node": task if level == "task" else project})
     return task
@@ -41,7 +42,7 @@ def cancel_after_crash(worker, monkeypatch, step, level="task", **options):
     ],
 )
 def test_the_next_lander_records_the_push(worker, nodes, monkeypatch, *, level, node, options):
-    task = cancel_after_crash(worker, monkeypatch, "_accept", level, **options)
+    task = cancel_after_crash(worker, monkeypatch, (TurnRunner, "_settle"), level, **options)
     second = worker("two", node, branch="main", check="true", **options)
     nodes.agree()
     second.land()
@@ -56,7 +57,7 @@ def test_a_claim_of_the_dead_lander_does_not_keep_the_task_cancelled(worker, nod
     monkeypatch.setattr(
         client, "call", lambda self, op, args: op == "landing_release" or call(self, op, args)
     )
-    task = cancel_after_crash(worker, monkeypatch, "_accept")
+    task = cancel_after_crash(worker, monkeypatch, (TurnRunner, "_settle"))
     second = worker("two", "ben", branch="main", check="true")
     nodes.agree()
     second.land()
@@ -64,7 +65,7 @@ def test_a_claim_of_the_dead_lander_does_not_keep_the_task_cancelled(worker, nod
 
 
 def test_a_receipt_without_a_push_leaves_the_task_cancelled(worker, origin, monkeypatch):
-    task = cancel_after_crash(worker, monkeypatch, "_send")
+    task = cancel_after_crash(worker, monkeypatch, (Push, "send"))
     second = worker("two", branch="main", check="true")
     selection = {**second.lander.target.selection, "stopped": True}
     assert [item["id"] for item in second.client.call("landing_queue", selection)] == [task]
