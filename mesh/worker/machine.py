@@ -49,7 +49,13 @@ def could_be_the_tasks(error: OSError) -> bool:
 
 def ran_out_of_space(output: str, folder: Path) -> bool:
     """Whether a command says that the disk is full, and that of its *folder* really is."""
+    return bool(_FULL.search(output)) and is_full(folder)
+
+
+def is_full(folder: Path) -> bool:
+    """Whether the disk of *folder* is full. Some file systems report no size at all."""
     try:
-        return bool(_FULL.search(output)) and shutil.disk_usage(folder).free < _FREE_BYTES_MIN
+        usage = shutil.disk_usage(folder)
     except OSError:
         return False
+    return usage.total > 0 and usage.free < _FREE_BYTES_MIN

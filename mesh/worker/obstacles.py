@@ -10,6 +10,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from mesh.core.errors import LocalError, MeshError
+from mesh.worker.machine import MachineTrouble
 
 
 class Obstacle(MeshError):
@@ -30,9 +31,11 @@ class LanderFailed(Obstacle, LocalError):
 
 
 def as_mesh_error(error: MeshError | OSError) -> MeshError:
-    if isinstance(error, MeshError):
+    """Return *error*, or LanderFailed if it is the machine's."""
+    if isinstance(error, MeshError) and not isinstance(error, MachineTrouble):
         return error
-    return LanderFailed(f"the lander failed: {error}", hint="check its machine's disk")
+    hint = error.hint if isinstance(error, MeshError) else ""
+    return LanderFailed(f"the lander failed: {error}", hint=hint or "check its machine's disk")
 
 
 def with_general_code(error: MeshError) -> MeshError:

@@ -15,6 +15,7 @@ from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import references
 from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
+from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import Obstacle
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
@@ -178,6 +179,8 @@ class Repository:
         if self.signs_commits():
             try:
                 signed = self.git.run(*arguments, "-S", stdin=message, timeout_s=SIGNING_S_MAX)
+            except MachineTrouble:
+                raise
             except Unavailable:
                 reason = f"the signing program did not answer within {SIGNING_S_MAX:g} s"
             else:

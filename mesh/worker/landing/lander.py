@@ -29,6 +29,7 @@ from mesh.worker.landing.push import Direct
 from mesh.worker.landing.route import Route
 from mesh.worker.landing.target import TargetBranch, TargetJudge, command_of
 from mesh.worker.landing.turn_runner import NotPublished, PrerequisitePending, TurnRunner
+from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.pool import Pool
 from mesh.worker.protocols import Client
@@ -115,7 +116,7 @@ class Lander:
             if not self.route.poll(client):
                 return self.queue(client)
             queue = self._take_turns(client, between_turns)
-        except (OSError, GitError) as error:
+        except (OSError, GitError, MachineTrouble) as error:
             if not (queue := self.queue(client)):
                 raise
             self._block_all(client, queue, as_mesh_error(error))

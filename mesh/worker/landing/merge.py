@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import shutil
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -16,13 +15,12 @@ from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.machine import is_full
 from mesh.worker.obstacles import LanderFailed
 from mesh.worker.shell import Shell, ShellResult
 
 #: These merges are scaffolding: only their trees land.
 _SCAFFOLDING: Final = ("--no-ff", "--commit", "--no-squash", "--no-gpg-sign")
-#: With less free space than this, a failure says nothing about a delivery. A guess.
-FREE_BYTES_MIN: Final = 4 * 1024 * 1024
 
 
 def check_folder(repository: Repository, job: int) -> Path:
@@ -98,13 +96,10 @@ class Merger:
     def require_space(self) -> None:
         """Raise LanderFailed if a disk that git or the check writes to is full."""
         folders = self.worktree.repository.common, self.worktree.folder, Path(tempfile.gettempdir())
-        for folder in filter(Path.exists, folders):
-            usage = shutil.disk_usage(folder)
-            # Some file systems report no size at all.
-            if usage.total and usage.free < FREE_BYTES_MIN:
-                raise LanderFailed(
-                    f"the disk of {folder} is full", hint="free some space on the lander's machine"
-                )
+        for folder in filter(is_full, folders):
+            raise LanderFailed(
+                f"the disk of {folder} is full", hint="free some space on the lander's machine"
+            )
 
     def open_for_push(self, commit: str) -> Worktree:
         """Check out exactly *commit* for the pre-push hook, with what the set-up installed."""

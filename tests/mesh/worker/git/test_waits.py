@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from mesh.core.errors import Denied
+from mesh.worker import machine
 from mesh.worker.git import repository
 from mesh.worker.git.remote import Offline
 from mesh.worker.landing import merge, waits
@@ -95,7 +96,7 @@ def test_an_error_of_the_system_is_a_wait(worker, origin, monkeypatch, place):
 @pytest.mark.full
 def test_a_check_that_fails_on_a_full_disk_blames_nobody(worker, monkeypatch):
     member, task = delivered(worker, check="test ! -e made")
-    monkeypatch.setattr(merge, "FREE_BYTES_MIN", float("inf"))
+    monkeypatch.setattr(machine, "_FREE_BYTES_MIN", float("inf"))
     member.land()
     assert reason(member, task) == ("lander_failed", True)
     assert state_of(member)["failing"] is None
