@@ -18,11 +18,13 @@ class Backoff:
 
     Attributes:
         tries: The consecutive tries at *subject*.
+        pause_s: The length of the latest pause.
         due_s: When the pause ends, on the caller's clock.
     """
 
     subject: object = None
     tries: int = 0
+    pause_s: float = 0.0
     due_s: float = -math.inf
 
     def is_due(self, now_s: float, subject: object = None) -> bool:
@@ -32,5 +34,5 @@ class Backoff:
         """Count a try, and start the pause that follows it; return its length."""
         self.tries = self.tries + 1 if subject == self.subject else 1
         pause_s = min(limit_s, math.ldexp(first_s, min(self.tries - 1, _DOUBLINGS_MAX)))
-        self.subject, self.due_s = subject, now_s + pause_s
+        self.subject, self.pause_s, self.due_s = subject, pause_s, now_s + pause_s
         return pause_s

@@ -14,6 +14,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from mesh.core.workers import FREE_RELEASES_MAX
+from mesh.worker.backoff import Backoff
 from mesh.worker.protocols import Outcome, Report
 
 #: Different tasks that must fail alike, in a row, to open the breaker.
@@ -60,7 +61,7 @@ class Breaker:
     resume_at_s: float = 0.0
     suspects: list[str] = field(factory=list)
     _signature: str = ""
-    _pause_s: float = 0.0
+    _backoff: Backoff = field(factory=Backoff)
     _prober: str | None = None
 
     def admits(self, job: str, now_s: float) -> bool:
@@ -125,11 +126,11 @@ class Breaker:
 
     def _open(self, cause: Report, now_s: float, *, backs_off: bool) -> None:
         if backs_off:
-            self._pause_s = min(max(2 * self._pause_s, PAUSE_S_MIN), self.pause_s_max)
+            self._backoff.pause(now_s, PAUSE_S_MIN, self.pause_s_max)
         reset_at_s = min(cause.reset_at_s or 0.0, now_s + RESET_S_MAX)
         self.cause = cause
-        self.resume_at_s = max(self.resume_at_s, now_s + self._pause_s, reset_at_s)
+        self.resume_at_s = max(self.resume_at_s, now_s + self._backoff.pause_s, reset_at_s)
 
     def _close(self) -> None:
         self.cause, self._prober, self._signature, self.suspects = None, None, "", []
-        self._pause_s = self.resume_at_s = 0.0
+        self._backoff, self.resume_at_s = Backoff(), 0.0

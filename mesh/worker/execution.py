@@ -24,6 +24,7 @@ from mesh.observe.masking import MaskedStream, Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
 from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
+from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.process import SupervisedProcess
@@ -352,9 +353,10 @@ class Execution:
         return True
 
     def _make_checkpoints(self, checkout: Checkout) -> None:
-        period_s = min(CHECKPOINT_S_MIN, CHECKPOINT_S)
-        while not self._ended.wait(period_s):
-            period_s = min(2 * period_s, CHECKPOINT_S)
+        period = Backoff()
+        while not self._ended.wait(
+            period.pause(self.connection.clock.now(), CHECKPOINT_S_MIN, CHECKPOINT_S)
+        ):
             try:
                 checkout.checkpoint()
             except Abort as abort:

@@ -19,6 +19,7 @@ from urllib.request import HTTPErrorProcessor, Request, build_opener
 from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError
+from mesh.worker.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.protocol import ForgeDown, ForgeRefused, RateLimited, TokenRefused
 
@@ -90,7 +91,7 @@ class Http:
     _cache: dict[str, Answer] = field(factory=dict, repr=False)
     _writes: deque[float] = field(factory=lambda: deque(maxlen=WRITES_PER_HOUR_MAX))
     _resume_at_s: float = 0.0
-    _pause_s: float = 0.0
+    _refusals: Backoff = field(factory=Backoff)
     _lock: threading.Lock = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -154,7 +155,7 @@ class Http:
                 answer = known
             if not 200 <= answer.status < 300:
                 raise self._error(answer, f"{method} {path.partition('?')[0]}")
-            self._pause_s = 0.0
+            self._refusals = Backoff()
             if is_cached:
                 self._remember(path, answer)
             return answer
@@ -191,8 +192,8 @@ class Http:
             reason = reason.replace(secret, "(hidden)")
         message = f"{self.host} answered {request} with {status}{reason and ': '}{reason}"
         if status == 429 or (status == 403 and (asked_s or _RATE_LIMIT.search(reason))):
-            self._pause_s = min(2 * self._pause_s or PAUSE_S, _HOUR_S)
-            self._resume_at_s = self.clock.now() + (asked_s or self._pause_s)
+            pause_s = self._refusals.pause(self.clock.now(), PAUSE_S, _HOUR_S)
+            self._resume_at_s = self.clock.now() + (asked_s or pause_s)
             return self._rate_limited(self._resume_at_s)
         if status >= 500 or status == 408:
             self._resume_at_s = self.clock.now() + (asked_s or 0.0)

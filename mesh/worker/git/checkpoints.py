@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from attrs import define
+from attrs import define, field
 
+from mesh.worker.backoff import Backoff
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.protocols import Client
@@ -24,7 +25,7 @@ class Checkpoints:
 
     #: The branch's tip and the tree at the last checkpoint.
     _saved: tuple[str | None, str] | None = None
-    _pause_s: float = 0.0
+    _pushes: Backoff = field(factory=Backoff)
     _due_s: float = 0.0
 
     def publish(
@@ -41,8 +42,8 @@ class Checkpoints:
         try:
             remote.checkpoint(client, task, branch.name, commit)
         finally:
-            if remote.via != VIA_MESH:
-                self._pause_s = min(PAUSE_S_MAX, max(PAUSE_S, 2 * self._pause_s))
-            self._due_s = began_s + max(self._pause_s, COST_FACTOR * (client.clock.now() - began_s))
+            is_push = remote.via != VIA_MESH
+            pause_s = self._pushes.pause(began_s, PAUSE_S, PAUSE_S_MAX) if is_push else 0.0
+            self._due_s = began_s + max(pause_s, COST_FACTOR * (client.clock.now() - began_s))
         self._saved = state
         return commit

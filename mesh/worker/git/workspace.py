@@ -11,6 +11,7 @@ from attrs import define, evolve, field
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, Unavailable
 from mesh.worker import machine
+from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import GitCheckout
@@ -53,7 +54,7 @@ class GitWorkspace:
     needs_pull_request: bool = False
     stacks: bool = False
     #: The tasks that could not be started here, and for how long each was last passed over.
-    _skipped: dict[str, float] = field(factory=dict)
+    _skipped: dict[str, Backoff] = field(factory=dict)
     #: The ended tasks whose worktrees stay, because they hold work that no branch has.
     _kept: set[str] = field(factory=set)
 
@@ -98,7 +99,8 @@ class GitWorkspace:
 
         The task uses up no retry, and this worker skips it for a growing interval.
         """
-        pause_s = self._skipped[task] = min(SKIP_S_MAX, 2 * self._skipped.get(task, SKIP_S / 2))
+        backoff = self._skipped.setdefault(task, Backoff())
+        pause_s = backoff.pause(self.shell.clock.now(), SKIP_S, SKIP_S_MAX)
         text = f"{error.message} — {error.hint}" if error.hint else error.message
         return Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=pause_s)
 

@@ -48,7 +48,7 @@ STOPPED_S: Final = 60.0
 #: The key of the turn that checks the target alone.
 _RECHECK: Final = ""
 #: The codes that the node shows when nobody has recorded an obstacle.
-_UNEXPLAINED: Final = frozenset({"checking", "queued", "no_lander"})
+_UNEXPLAINED: Final = frozenset({"checking", "queued", "no_lander", "stalled"})
 
 
 @define
