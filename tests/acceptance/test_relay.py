@@ -13,7 +13,7 @@ from tests.acceptance import nat
 from tests.acceptance.machine import wait_equal, wait_until
 from tests.acceptance.test_landing import started
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
-from tests.released.release import LATEST, release_environment
+from tests.released.release import release_environment
 from tests.tiers import SUMMARY
 
 pytestmark = [
@@ -127,8 +127,8 @@ def test_machines_behind_nat_work_together_and_recover(internet, tmp_path, recor
     figures["restarted host"] = syncs(anna, ben)
     record_property(SUMMARY, f"seconds to sync: { ({k: round(s, 1) for k, s in figures.items()}) }")
 
-    # A released node with a public address gets a ticket and hellos that name the relay.
-    old.env |= release_environment(LATEST)
+    # A node of 0.2.0 with a public address gets a ticket and hellos that name the relay.
+    old.env |= release_environment("0.2.0")
     old.attempt("join", anna.mesh("invite")["ticket"], "--name", "old", "--timeout", "1")
     ben.down()
     ben.up("--peer", f"{old.address}:7340")

@@ -35,6 +35,8 @@ def _queries(ids):
     yield "prime", {"session": "builder"}
     if "landed" in ids:
         yield from _queries_since_0_2(ids)
+    if "merged" in ids:
+        yield from _queries_since_0_3(ids)
 
 
 def _queries_since_0_2(ids):
@@ -50,6 +52,21 @@ def _queries_since_0_2(ids):
     yield "file_keep", {"node": ids["office"]}
     yield "file_list", {"node": ids["design"]}
     yield "why", {"node": ids["paused"]}
+
+
+def _queries_since_0_3(ids):
+    deliveries = ("conflicted", "protected", "blocked", "stacked", "merged", "opened", "returned")
+    others = ("proposed", "approved", "reached", "reviewed", "derived", "cancelled", "stalled")
+    for name in (*deliveries, *others):
+        for query in ("show", "history", "file_list", "why"):
+            yield query, {"node": ids[name]}
+    for name in deliveries:
+        yield "diff", {"node": ids[name]}
+    yield "brief", {"node": ids["returned"]}
+    yield "causes", {}
+    yield "breakdown_approval", {"on": ids["reached"]}
+    yield "gate_list", {"on": ids["studio"]}
+    yield "plan_show", {"on": ids["studio"]}
 
 
 def read_home(perform, home, ids):

@@ -7,24 +7,28 @@ paths, host name and addresses out of the samples:
     unshare -rmnupf --mount-proc sh -c 'mount -t tmpfs none /srv && ip link set lo up &&
         hostname laptop && python -m tests.released.record'
 
-The keys, token and passphrase in the samples belong to a throwaway mesh.
+It needs `make forge-tools`. The keys, token and passphrase belong to a throwaway mesh.
 """
 
 import contextlib
 import json
 import os
+import re
 import shlex
 import shutil
 import sqlite3
 import subprocess
+import sys
 import tarfile
 import time
 from functools import partial
 from pathlib import Path
 
 from tests.cli.machine import LOOPBACK_ONLY, RUN_S_MAX
+from tests.mesh.worker.forge.front import serving
+from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.released.home import HERE, IMPORTED, archived_file
-from tests.released.release import LATEST, ReleasedMachine, release_python
+from tests.released.release import LATEST, ReleasedMachine, release_environment, release_python
 from tests.released.sample import AGENTS, RECORDED_IN, write_launchers
 
 SAMPLES = HERE / LATEST
@@ -134,8 +138,43 @@ steal --allow {swarm}
 old = create Old --under {office}
 close {old}
 """
+GOALS = """
+studio = create Studio --kind project
+proposed = create Proposed --under {studio} --breakdown
+claim {proposed} --session planner
+done {proposed} --subtasks {subtasks} --session planner
+approved = create Approved --under {studio} --breakdown
+claim {approved} --session planner
+done {approved} --subtasks {subtasks} --session planner
+review {approved} --approve
+reached = create Reached --under {studio} --breakdown
+breakdown approval off --on {reached}
+claim {reached} --session planner
+done {reached} --subtasks {subtasks} --session planner
+plan add Keep --no-delete --keep 'tests/**' --on {studio}
+reviewed = create Reviewed --under {studio}
+gate add logic --review 'Check the logic' --on {studio} --where 'title = Reviewed'
+claim {reviewed} --session writer
+derived = create Derived --under {studio} --session writer
+usage record {reviewed} --cost 9 --no-verdict --partial --session writer
+done {reviewed} --result Written --session writer
+usage correct {reviewed} --cost 0.9
+attach {reviewed} run.sh
+cancelled = create Cancelled --under {studio}
+cancel {cancelled}
+config set dial_command /bin/false
+"""
+SUBTASKS = (
+    {"title": "Read", "acceptance": "It reads", "files": ["src/read.py"], "ref": "read"},
+    {"title": "Print", "acceptance": "It prints", "files": ["src/print.py"], "after": ["read"]},
+)
 #: The worker's command. It commits a file that is named after its task.
 AGENT = 'echo working; echo done > "$MESH_TASK_TITLE"; git add .; git commit -qm "$MESH_TASK_TITLE"'
+#: Run before `AGENT`, it pushes a conflicting commit to the target, once.
+RIVAL = (
+    "(cd ~/app; test -e conflicted && exit; git pull -q origin main; echo rival > conflicted;"
+    " git add .; git commit -qm Rival; git push -q origin main); "
+)
 #: More entries than the 1,024 that stay unpacked, and a SQLite task file.
 LIBRARY_CALLS = """
 import mesh
@@ -154,16 +193,22 @@ with mesh.connect("sqlite:/srv/sample/tasks.db", session="builder") as session:
     session.progress(draft, 40)
     session.update(draft, add={"comments": "Keep it short"})
 """
-#: Both service managers, and both ways in which a service file starts the program.
+#: Both service managers, and both ways in which a service file starts the program; a worker.
 SERVICE_FILES = """
 import sys
 from pathlib import Path
 from cli.daemon.service_files import service_of
+from cli.daemon.worker_service import Definition, ServiceFiles
 root = Path("/srv/sample")
 sys.executable = str(root / "bin/python")
 for platform, name, program in ("linux", "mesh.service", "mesh"), ("darwin", "mesh.plist", ""):
     sys.argv[0] = str(root / "bin" / program)
     (root / name).write_text(service_of(root / "home", is_system=False, platform=platform).text)
+sys.argv[0] = str(root / "bin/mesh")
+worker = service_of(root / "home", is_system=False, platform="linux", worker="work")
+(root / "worker.service").write_text(worker.text)
+words = ["work", "--under", "/Garage", "--", "sh", "-c", "echo $GREETING"]
+ServiceFiles(root / "home", "work").save(Definition(str(root), words, {"GREETING": "Hello"}))
 """
 ANSWERS = """
 import json, pathlib, runpy, sys, time
@@ -190,6 +235,8 @@ def _run_script(machine, script, ids):
 def _write_import_sources():
     Path("beads.jsonl").write_text("".join(json.dumps(line) + "\n" for line in IMPORTED))
     Path("list.md").write_text("- [x] Rent a van\n- [ ] Pack\n  - [ ] Books\n")
+    Path("run.sh").write_text("#!/bin/sh\n")
+    Path("run.sh").chmod(0o755)
     Path("list.csv").write_text("title,priority\nPaint,low\n")
     with contextlib.closing(sqlite3.connect("hive.db")) as database:
         database.executescript("""
@@ -205,45 +252,180 @@ def _git(folder, *arguments):
     subprocess.run(["git", "-C", folder, *arguments], check=True, capture_output=True)
 
 
+def _repository(laptop, ids, name, *, has_origin=True):
+    """Create a clone that is linked to a new project, both called *name*."""
+    folder, origin = RECORDED_IN / name, RECORDED_IN / f"{name}.git"
+    _git(".", "init", "--template=", "-b", "main", name)
+    _git(folder, "config", "user.name", "test")
+    _git(folder, "config", "user.email", "test@example.com")
+    _git(folder, "commit", "--allow-empty", "-m", f"Begin the {name}")
+    if has_origin:
+        _git(".", "init", "--bare", "--template=", "-b", "main", origin)
+        _git(folder, "remote", "add", "origin", origin)
+        _git(folder, "push", "origin", "main")
+    ids[name] = laptop.ok("create", name, "--kind", "project")["id"]
+    laptop.ok("link", ids[name], cwd=folder)
+    return folder
+
+
+def _work(laptop, folder, *options, agent=AGENT):
+    words = ("work", "--until-empty", "--land", "main", *options, "--", "sh", "-c", agent)
+    print(laptop.run(*words, cwd=folder).stderr, flush=True)
+
+
+def _require_stages(laptop, ids, **stages):
+    found = {name: laptop.ok("show", ids[name])["stage"] for name in stages}
+    assert found == stages, found
+
+
 def _land_work(laptop, ids):
     """Land a task through a remote and one through the mesh, and fail the check of a third."""
-    _git(".", "init", "--bare", "--template=", "-b", "main", "origin.git")
-    for name, title, via in ("site", "landed", "origin"), ("tool", "bundled", "mesh"):
-        folder = RECORDED_IN / name
-        _git(".", "init", "--template=", "-b", "main", name)
-        _git(folder, "config", "user.name", "test")
-        _git(folder, "config", "user.email", "test@example.com")
-        _git(folder, "commit", "--allow-empty", "-m", f"Begin the {name}")
-        ids[name] = laptop.ok("create", name, "--kind", "project")["id"]
-        ids[title] = laptop.ok("create", title, "--under", ids[name])["id"]
-        if via == "origin":
-            _git(folder, "remote", "add", "origin", RECORDED_IN / "origin.git")
-            _git(folder, "push", "origin", "main")
-            _run_script(laptop, "broken = create broken --under {site} --set max_retries=0", ids)
-        laptop.ok("link", ids[name], cwd=folder)
-        landing = ("--land", "main", "--via", via, "--check", "echo checking; test ! -e broken")
-        run = laptop.run("work", "--until-empty", *landing, "--", "sh", "-c", AGENT, cwd=folder)
-        if via == "mesh":
-            run = laptop.run("land", *landing[1:], "--until-empty", cwd=folder)
-        assert laptop.ok("show", ids[title])["status"] == "completed", run
+    site, tool = (
+        _repository(laptop, ids, "site"),
+        _repository(laptop, ids, "tool", has_origin=False),
+    )
+    script = """
+        landed = create landed --under {site}
+        broken = create broken --under {site} --set max_retries=0
+        bundled = create bundled --under {tool}
+    """
+    _run_script(laptop, script, ids)
+    check = ("--check", "echo checking; test ! -e broken")
+    _work(laptop, site, *check)
+    land = ("land", "main", "--via", "mesh", *check, "--until-empty")
+    laptop.ok(*land, cwd=tool)
+    _work(laptop, tool, "--via", "mesh", *check)
+    laptop.ok(*land, cwd=tool)
+    laptop.ok("land", "main", "--via", "mesh", "--appoint", "laptop", cwd=tool)
+    _require_stages(laptop, ids, landed="done", bundled="done")
+
+
+def _fill_queue(laptop, ids):
+    """Leave a squashed conflict, a protected change, and a stack that waits for a repair."""
+    app = _repository(laptop, ids, "app")
+    _run_script(laptop, "conflicted = create conflicted --under {app}", ids)
+    _work(laptop, app, "--squash", "--check", "true", agent=RIVAL + AGENT)
+    script = """
+        protected = create protected --under {app}
+        chain = create Chain --kind project --under {app}
+        gate add eyes --human --on {chain}
+        blocked = create blocked --under {chain}
+    """
+    _run_script(laptop, script, ids)
+    _work(laptop, app, "--protect", "protected")
+    laptop.ok("review", ids["blocked"], "--approve")
+    laptop.run("land", "main", "--check", "echo failing; false", cwd=app)
+    _run_script(laptop, "stacked = create stacked --under {chain} --after {blocked}", ids)
+    _work(laptop, app, "--stack", "--under", ids["chain"], "--check", "echo failing; false")
+    stages = {"protected": "review", "blocked": "landing", "stacked": "review"}
+    _require_stages(laptop, ids, conflicted="done", **stages)
+
+
+def _open_pull_requests(laptop, ids):
+    """Leave a merged pull request for an issue, an open one, and one that a reviewer returned."""
+    folder = _repository(laptop, ids, "library")
+    site = GitHubSite(RECORDED_IN / "library.git")
+    with serving(site.handle) as site.front:
+        os.environ["GH_TOKEN"] = site.token()
+        forge = ("--pull-request", "--forge-url", site.url, "--under", ids["library"])
+        land = ("land", "main", *forge, "--issues", "mesh")
+        site.label(site.open_issue("stranger", "merged"))
+        laptop.ok(*land, cwd=folder)
+        [ids["merged"]] = (task["id"] for task in laptop.ok("list") if task["title"] == "merged")
+        for title in ("opened", "returned"):
+            ids[title] = laptop.ok("create", title, "--under", ids["library"])["id"]
+        _work(laptop, folder, *forge, "--forge-poll", "0.1")
+        pulls = {pull["title"]: number for number, pull in site.pulls.items()}
+        site.merge(pulls["merged"], "squash")
+        site.report(site.pulls[pulls["opened"]]["head"]["sha"], "ci/test", "success")
+        site.review("reviewer", pulls["returned"], "changes", "Add a test.")
+        laptop.ok(*land, cwd=folder)
+        del os.environ["GH_TOKEN"]
+    _require_stages(laptop, ids, merged="done", opened="landing", returned="ready")
+
+
+def _plan_goals(laptop, ids):
+    names = ids | {"subtasks": json.dumps(SUBTASKS)}
+    _run_script(laptop, GOALS, names)
+    del names["subtasks"]
+    ids |= names
+    for _ in SUBTASKS:
+        _wait_until(lambda: laptop.ok("ready", "--under", ids["reached"]))
+        laptop.ok("done", laptop.ok("ready", "--under", ids["reached"])[0]["id"])
+    _wait_until(lambda: laptop.ok("show", ids["reached"])["stage"] == "done")
+    _require_stages(laptop, ids, proposed="review", reviewed="review")
+
+
+def _leave_commit_unpublished(laptop, ids):
+    """Give the lander of `--via mesh` a local commit that conflicts with what it has published."""
+    notes = _repository(laptop, ids, "notes", has_origin=False)
+    land = ("land", "main", "--via", "mesh", "--until-empty")
+    laptop.ok(*land, cwd=notes)
+    laptop.ok("create", "note", "--under", ids["notes"])
+    _work(laptop, notes, "--via", "mesh")
+    laptop.ok(*land, cwd=notes)
+    _git(notes, "reset", "--hard", "HEAD~")
+    (notes / "note").write_text("mine\n")
+    _git(notes, "add", ".")
+    _git(notes, "commit", "-m", "Mine")
+    laptop.ok(*land, cwd=notes)
+    assert "git merge mesh/main" in laptop.run("report").stdout
+
+
+def _stop_workers(laptop, ids):
+    """Leave a worker that gave up on the laptop, and a paused one on another member."""
+    script = """
+        garage = create Garage --kind project
+        stalled = create Stalled --under {garage}
+    """
+    _run_script(laptop, script, ids)
+    refusal = {"type": "result", "is_error": True, "result": "Invalid API key"}
+    Path("bin/claude").write_text(f"#!/bin/sh\necho '{json.dumps(refusal)}'\n")
+    Path("bin/claude").chmod(0o755)
+    work = ("work", "--under", ids["garage"], "--agent", "claude")
+    member = _join(laptop, "spare")
+    try:
+        words = [sys.executable, "-m", "cli", "--home", member.home, *work]
+        with subprocess.Popen(words, env=os.environ | release_environment(LATEST)) as worker:
+            try:
+                _wait_until(lambda: "on spare has paused" in laptop.run("health").stdout)
+                member.ok("comment", ids["stalled"], "Log in first")
+                member.ok("sync", "--wait")
+                member.ok("down")
+            finally:
+                worker.kill()
+    finally:
+        member.run("down")
+    why = laptop.run("why", ids["stalled"], "--trust", "me").stdout
+    laptop.ok("update", ids["stalled"], "--add", re.search(r"vouched=\w+", why)[0])
+    assert "login" in laptop.run(*work, "--until-empty").stderr
+
+
+def _join(laptop, name):
+    """Add a member that advertises no address, so that the sample never dials anything."""
+    member = ReleasedMachine(RECORDED_IN.parent / name, LATEST)
+    ticket = laptop.ok("invite")["tickets"][0]
+    member.ok("join", ticket, "--name", name, "--advertise", "none", *LOOPBACK_ONLY)
+    return member
+
+
+def _wait_until(condition):
+    deadline = time.monotonic() + RUN_S_MAX
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.5)
 
 
 def _wait_for_logs(laptop, ids):
     """Attempt logs are attached in the background, once the mesh has a second member."""
-    deadline = time.monotonic() + RUN_S_MAX
-    for name in ("landed", "broken", "bundled"):
-        while "attempt-1.log" not in laptop.run("file", "list", ids[name]).stdout:
-            assert time.monotonic() < deadline
-            time.sleep(0.5)
+    tasks = [ids[name] for name in ("landed", "broken", "bundled")]
+    _wait_until(lambda: all("attempt-1.log" in laptop.run("file", "list", t).stdout for t in tasks))
 
 
 def _add_members(laptop, ids):
-    """Add members that advertise no address, so that the sample never dials anything."""
     for name in ("server", "stolen", "retired"):
-        member = ReleasedMachine(RECORDED_IN.parent / name, LATEST)
-        ticket = laptop.ok("invite")["tickets"][0]
+        member = _join(laptop, name)
         try:
-            member.ok("join", ticket, "--name", name, "--advertise", "none", *LOOPBACK_ONLY)
             ids[name] = member.ok("create", f"From {name}")["id"]
             member.ok("sync", "--wait")
             if name == "retired":
@@ -252,7 +434,7 @@ def _add_members(laptop, ids):
             member.run("down")
     script = """
         grant server {shop} --role coordinator
-        revoke stolen --since 1h --reason Lost --yes
+        revoke stolen --since 1h --reason Lost --pause --yes
         adopt stolen --yes
     """
     _run_script(laptop, script, ids)
@@ -269,7 +451,12 @@ def _write_home():
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
         _land_work(laptop, ids)
+        _fill_queue(laptop, ids)
+        _open_pull_requests(laptop, ids)
+        _leave_commit_unpublished(laptop, ids)
+        _plan_goals(laptop, ids)
         _run_script(laptop, OVERSIGHT, ids)
+        _stop_workers(laptop, ids)
         _run_script(laptop, MEMORY_AND_POLICY, ids)
         _add_members(laptop, ids)
         _wait_for_logs(laptop, ids)

@@ -23,9 +23,12 @@ from tests.cli.machine import ROOT, Machine
 COMMITS = {
     "0.1.0": "0b651ebdf0ca1adee91a886254fa67758f9a65d0",
     "0.2.0": "c1676bdfcd9b0a4be2ccbb53f9d07de41bcd5684",
+    "0.3.0": "7c991a30adbe3c274073c5c41e724b586676a97f",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
+#: The releases that have files, attempt logs and landing.
+SINCE_0_2 = tuple(COMMITS)[1:]
 
 
 @functools.cache

@@ -25,7 +25,9 @@ def unpack(folder: Path, release: str) -> dict:
     """Install the sample in *folder*, adjust the paths in its text files, and return its facts."""
     extract(HERE / release / "sample.tar.xz", folder)
     for path in folder.rglob("*"):
-        if path.is_file() and b"\0" not in (content := path.read_bytes()):
+        content = path.read_bytes() if path.is_file() else b""
+        # Other files keep their time, which is data for some.
+        if bytes(RECORDED_IN) in content and b"\0" not in content:
             path.write_bytes(content.replace(bytes(RECORDED_IN), bytes(folder)))
     write_launchers(folder / "bin")
     return json.loads((folder / "facts.json").read_text())

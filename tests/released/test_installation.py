@@ -16,7 +16,7 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
-from tests.released.release import COMMITS
+from tests.released.release import COMMITS, SINCE_0_2
 from tests.released.sample import AGENTS, unpack
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -109,7 +109,7 @@ def test_triggers_voters_and_gates_resume(laptop):
     assert laptop.ok("show", laptop.ids["delivered"])["status"] == "completed"
 
 
-@pytest.mark.parametrize("laptop", ["0.2.0"], indirect=True)
+@pytest.mark.parametrize("laptop", SINCE_0_2, indirect=True)
 def test_landing_through_the_mesh_continues(laptop, tmp_path):
     laptop.project = tmp_path / "tool"
     laptop.ok("up")
@@ -120,6 +120,44 @@ def test_landing_through_the_mesh_continues(laptop, tmp_path):
     run = laptop.run("land", "main", "--via", "mesh", "--until-empty")
     assert laptop.ok("show", task)["status"] == "completed", run
     assert laptop.shell("git ls-tree --name-only main").stdout.split() == ["bundled", "src"]
+
+
+@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+def test_queue_lands_the_waiting_deliveries_once_the_target_passes(laptop, tmp_path):
+    laptop.project = tmp_path / "app"
+    laptop.ok("up")
+    # The plan of the sample would return these deliveries.
+    laptop.ok("plan", "add", "Open", "--phase", "all: **")
+    names = ("protected", "blocked", "stacked")
+    for name in ("protected", "stacked"):
+        laptop.ok("review", laptop.ids[name], "--approve")
+    assert laptop.ok("land", "main", "--check", "true")["landed"] == len(names)
+    files = laptop.shell("git -C ../app.git ls-tree --name-only main").stdout.split()
+    assert set(files) == {"conflicted", *names}
+
+
+@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+def test_proposed_breakdown_is_approved_and_completes_its_goal(laptop):
+    laptop.ok("up")
+    goal = laptop.ids["proposed"]
+    laptop.ok("review", goal, "--approve")
+    for title in ("Read", "Print"):
+        [task] = laptop.ok("ready", "--under", goal)
+        assert task["title"] == title
+        laptop.ok("done", task["id"])
+    wait_until(lambda: laptop.ok("show", goal)["stage"] == "done")
+
+
+@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+def test_service_file_starts_the_saved_worker(laptop, tmp_path):
+    laptop.ok("up")
+    command, task = service_command(tmp_path / "worker.service"), laptop.ids["stalled"]
+    with subprocess.Popen(command, env=laptop.environment) as service:
+        try:
+            wait_until(lambda: laptop.ok("show", task)["stage"] == "done")
+        finally:
+            service.terminate()
+    assert laptop.ok("show", task)["result"]["text"] == "Hello"
 
 
 def test_ticket_and_recovery_code_are_accepted(laptop, tmp_path):

@@ -1,4 +1,4 @@
-"""Workers and landers of 0.2.0 and of this version share one backlog and one target."""
+"""Workers and landers of each release and of this version share one backlog and one target."""
 
 import sys
 
@@ -8,7 +8,7 @@ from mesh.core.errors import Precondition
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge, mixed_mesh
-from tests.released.release import LATEST, ReleasedMachine
+from tests.released.release import SINCE_0_2, ReleasedMachine
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 APPEND = (
@@ -16,10 +16,11 @@ APPEND = (
 )
 
 
-def test_each_version_lands_the_others_deliveries(tmp_path):
+@pytest.mark.parametrize("release", SINCE_0_2)
+def test_each_version_lands_the_others_deliveries(tmp_path, release):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
-    with mixed_mesh(tmp_path) as (new, old):
+    with mixed_mesh(tmp_path, release) as (new, old):
         clones = {new: clone(origin, "clone-new"), old: clone(origin, "clone-old")}
 
         def run(machine, *words):
@@ -51,14 +52,16 @@ def test_each_version_lands_the_others_deliveries(tmp_path):
         assert landed_titles(origin) == ["first", "second"]
         assert sh(origin, "git show main:shared").split() == ["start", "second", "first"]
         shown = [new.run("show", task).stdout for task in tasks.values()]
-        assert "checked" in shown[0] and "no receipt" in shown[1]
+        assert "checked" in shown[0]
+        assert ("no receipt" if release == "0.2.0" else "checked") in shown[1]
 
 
-def test_a_released_node_reads_tasks_that_share_their_entries(tmp_path):
+@pytest.mark.parametrize("release", SINCE_0_2)
+def test_a_released_node_reads_tasks_that_share_their_entries(tmp_path, release):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
     script = "touch $MESH_TASK_TITLE; echo made; echo $MESH_TASK_TITLE"
-    with mixed_mesh(tmp_path) as (new, old):
+    with mixed_mesh(tmp_path, release) as (new, old):
         first = new.ok("create", "plain")["id"]
         second = new.ok("create", "dependant", "--after", first)["id"]
         assert new.run("work", "--until-empty", "--", "echo", "fine").returncode == 0
@@ -74,10 +77,10 @@ def test_a_released_node_reads_tasks_that_share_their_entries(tmp_path):
             assert old.ok("diff", task)["check"]["output"] == "checked\n"
 
 
-def test_a_current_worker_on_a_released_node_runs_commands_but_no_worktrees(tmp_path):
+def test_a_current_worker_on_a_node_of_0_2_runs_commands_but_no_worktrees(tmp_path):
     cancel = f"{sys.executable} -m cli cancel $MESH_TASK_ID"
     script = f'test "$MESH_TASK_TITLE" = kept || {{ {cancel}; exec sleep 600; }}'
-    old = ReleasedMachine(tmp_path / "old", LATEST)
+    old = ReleasedMachine(tmp_path / "old", "0.2.0")
     try:
         old.ok("init", "--name", "acme")
         old.ok("up", *LOOPBACK_ONLY)
@@ -91,3 +94,21 @@ def test_a_current_worker_on_a_released_node_runs_commands_but_no_worktrees(tmp_
         assert [old.ok("show", task)["stage"] for task in tasks] == ["cancelled", "done"]
     finally:
         old.end()
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["old-node", "new-node"])
+def test_a_worker_lands_through_a_node_of_the_other_version(tmp_path, order):
+    home, origin = tmp_path / "home", make_origin(tmp_path)
+    node, worker = [ReleasedMachine(home, "0.3.0"), Machine(home)][::order]
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    try:
+        node.ok("init", "--name", "acme")
+        node.ok("up", *LOOPBACK_ONLY)
+        task = node.ok("create", "first")["id"]
+        words = ("work", "--until-empty", "--land", "main", "--check", "true", "--", "touch", "a")
+        done = worker.run(*words, cwd=clone(origin, "clone"), **variables)
+        assert done.returncode == 0, done
+        assert node.ok("show", task)["stage"] == "done"
+        assert landed_titles(origin) == ["first"]
+    finally:
+        node.end()

@@ -1,4 +1,4 @@
-"""A node of the latest release lists, copies, reads and deletes the logs of a pack one by one."""
+"""A released node lists, copies, reads and deletes the logs of a pack one by one."""
 
 import time
 
@@ -6,9 +6,10 @@ import pytest
 
 from tests.cli.machine import RUN_S_MAX
 from tests.released.mixed import converge, mixed_mesh
+from tests.released.release import SINCE_0_2
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
-#: The output is long enough for a member of this version to keep only the result.
+#: The output is long enough for a member of 0.3.0 or later to keep only the result.
 COMMAND = ("sh", "-c", "seq 2000; echo $MESH_TASK_ID")
 
 
@@ -19,19 +20,21 @@ def wait_until(condition):
         time.sleep(0.5)
 
 
+@pytest.mark.parametrize("release", SINCE_0_2)
 @pytest.mark.parametrize("order", [1, -1], ids=["new-worker", "old-worker"])
-def test_logs_outlive_their_node_on_one_of_the_other_version(tmp_path, order):
+def test_logs_outlive_their_node_on_one_of_the_other_version(tmp_path, order, release):
     def copied(task):
         return [len(file["copies"]) for file in reader.ok("file", "list", task)] == [2]
 
-    with mixed_mesh(tmp_path) as machines:
+    with mixed_mesh(tmp_path, release) as machines:
         worker, reader = machines[::order]
         deleted, kept = (worker.ok("create", title)["id"] for title in ("one", "two"))
         assert worker.run("work", "--until-empty", "--", *COMMAND, cwd=tmp_path).returncode == 0
         converge(worker, reader)
         wait_until(lambda: copied(deleted) and copied(kept))
         (file,) = reader.ok("file", "list", deleted)
-        assert (reader.home / "blobs" / file["sha256"]).exists() == (order == 1)
+        keeps_whole_logs = order == 1 and release == "0.2.0"
+        assert (reader.home / "blobs" / file["sha256"]).exists() == keeps_whole_logs
         reader.ok("file", "delete", file["id"])
         paths = (worker.home / "blobs" / file["sha256"], worker.home / f"attempts/{deleted}/1.log")
         wait_until(lambda: not any(path.exists() for path in paths))

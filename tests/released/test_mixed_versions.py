@@ -42,7 +42,7 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         is_old = type(peer) is ReleasedMachine
         assert row["version"] == (release if is_old else VERSION)
-        expected = [] if is_old else ["upgrade this one"]
+        expected = ["upgrade this one"] if not is_old and release in {"0.1.0", "0.2.0"} else []
         if release == "0.1.0" and is_old:
             expected = ["files", "confirm claims", "progress"]
         for words, problem in zip(expected, row["problems"], strict=True):
@@ -181,8 +181,9 @@ def test_an_old_node_stores_questions_usage_and_budgets(tmp_path, release):
         old.end()
 
 
-def test_files_and_reviews_reach_a_node_of_the_latest_release(tmp_path):
-    with mixed_mesh(tmp_path, LATEST) as (new, old):
+@pytest.mark.parametrize("release", [pytest.param("0.2.0", marks=pytest.mark.full), LATEST])
+def test_files_and_reviews_reach_a_released_node(tmp_path, release):
+    with mixed_mesh(tmp_path, release) as (new, old):
         new.ok("gate", "add", "read", "--human")
         task = new.ok("create", "Design")["id"]
         (tmp_path / "sketch.txt").write_text("Two columns")

@@ -17,7 +17,7 @@ from mesh.worknode.text import id_bytes
 from tests.released.compare import differences
 from tests.released.home import HERE
 from tests.released.queries import read_home, read_task_file
-from tests.released.release import COMMITS
+from tests.released.release import COMMITS, SINCE_0_2
 from tests.released.sample import unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
@@ -135,7 +135,7 @@ def test_backup_of_a_mesh_with_peers_restores_unsent_writes_after_recovery(tmp_p
     assert contents(home) == contents(tmp_path / "home")
 
 
-@pytest.mark.parametrize("release", ["0.2.0"])
+@pytest.mark.parametrize("release", SINCE_0_2)
 @pytest.mark.parametrize("source", ["home", "plain.backup"])
 def test_every_file_is_intact(tmp_path, facts, source):
     home = tmp_path / "home"
@@ -157,7 +157,7 @@ def test_every_file_is_intact(tmp_path, facts, source):
             assert perform(home, "task_log", log)["text"] == saved.read_text()
 
 
-@pytest.mark.parametrize("release", ["0.2.0"])
+@pytest.mark.parametrize("release", SINCE_0_2)
 async def test_evicted_task_is_reopened(tmp_path, facts):
     task = facts["ids"]["old"]
     async with mesh.open_node(tmp_path / "home", listen=(), mdns=False, is_offline=True) as node:

@@ -13,6 +13,7 @@ from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
+from tests.released.release import SINCE_0_2
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 WORK = ("work", "--land", "main", "--until-empty")
@@ -142,9 +143,12 @@ def test_the_writer_may_be_killed_at_each_step(machine, stand_in, tmp_path, at):
     assert sum(process.returncode == -9 for process in running) >= 10
 
 
-def test_a_released_lander_does_not_push_work_that_needs_a_pull_request(stand_in, tmp_path):
+@pytest.mark.parametrize("release", SINCE_0_2)
+def test_a_released_lander_does_not_push_work_that_needs_a_pull_request(
+    stand_in, tmp_path, release
+):
     clone, token = clone_of(stand_in, tmp_path), {"GH_TOKEN": stand_in.token()}
-    with mixed_mesh(tmp_path) as (new, old):
+    with mixed_mesh(tmp_path, release) as (new, old):
         task = new.ok("create", "Add a")["id"]
         new.run(*WORK, "--pull-request", "--", "touch", "a", cwd=clone, **token)
         converge(new, old)
