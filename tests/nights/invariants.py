@@ -261,7 +261,10 @@ class Judge:
         changes = night.git(machine.clone, "status", "--porcelain")
         self._require(not changes, "the user's checkout is not touched", f"{name}: {changes}")
         for line in machine.host.calls.node.home.log_path.read_text().splitlines():
-            self._require(json.loads(line)["level"] != "error", "no node logs an error", line)
+            entry = json.loads(line)
+            # An alert names its check, and is about the faults.
+            is_failure = entry["level"] == "error" and "check" not in entry
+            self._require(not is_failure, "no node has an internal error", line)
 
     def _audit_forge(self):
         pulls = self.night.site.pulls.values()

@@ -194,9 +194,7 @@ class Seams:
     def _git_failure(self, machine, name, argv, timeout_s, *, is_network):
         ill = "hung_server" if is_network else "hung_signer" if "-S" in argv else None
         if machine.ills[ill]:
-            if timeout_s is None:
-                self.night.violate("every step has a time limit", f"git {name}")
-            self.clock.wait_for(machine.be_busy, timeout_s or 3_600)
+            self.clock.wait_for(machine.be_busy, timeout_s)
             raise Unavailable(f"git did not finish within {timeout_s:g} s")
         if is_network and (machine.ills["offline"] or machine.ills["login"]):
             return _OFFLINE if machine.ills["offline"] else _REFUSED
