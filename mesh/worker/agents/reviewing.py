@@ -23,7 +23,7 @@ from mesh.worker.agents.reading import (
     remove_checkouts,
     repository_at,
 )
-from mesh.worker.agents.verdict import find_verdict
+from mesh.worker.agents.verdict import REVIEW_WORDS, find_verdict
 from mesh.worker.code_metrics import is_measured
 from mesh.worker.gates import run_gates
 from mesh.worker.git.change import Change
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 #: Of a longer diff, the reviewer reads the rest with git. A guess: 25,000 tokens.
 DIFF_CHARACTERS_MAX: Final = 100_000
 _FINDING_CHARACTERS_MAX: Final = 1_000
-_WORDS: Final = ("APPROVE", "REJECT")
 _TEMPLATE: Final = Template("""\
 You are reviewing another agent's work on the task below, unattended. Do not fix anything.
 
@@ -55,8 +54,9 @@ Start the last paragraph of your final message with one of these:
 - `APPROVE:` and a summary, if the change may be merged as it is.
 - `REJECT:` and each finding, with its file and what must change. The author reads them."""
 _REMINDER: Final = """\
-Your last message had no verdict. Reply with one paragraph that starts with `APPROVE:` and a \
-summary, or with `REJECT:` and your findings."""
+Your last message had no clear verdict. Reply with one paragraph that quotes nothing and uses only \
+one of the two words. Start it with `APPROVE: yes.` and a summary, or with `REJECT:` and your \
+findings."""
 _BULLET: Final = re.compile(r"^\s*[-*•] ")
 
 
@@ -68,10 +68,10 @@ class Review:
     check: Mapping[str, Any]
 
     def read(self, answer: str) -> Report | Incomplete:
-        verdict = find_verdict(answer, _WORDS)
+        verdict = find_verdict(answer, REVIEW_WORDS)
         if verdict is None:
             return Incomplete(_REMINDER, no_verdict(answer))
-        if verdict.word == _WORDS[0]:
+        if verdict.word == REVIEW_WORDS[0]:
             return _judged(self.check, [], f"Approved: {verdict.summary}")
         lines = (_BULLET.sub("", line) for line in verdict.summary.splitlines() if line.strip())
         size = _FINDING_CHARACTERS_MAX

@@ -167,6 +167,10 @@ class AgentRun:
             return self.job.read(first.answer.strip())
         last = transcript.answer.strip()
         reading = self.job.read(f"{first.answer.strip()}\n\n{last}" if first else last)
+        if first and last and isinstance(reading, Incomplete):
+            # A clear reply settles what the first answer left in doubt.
+            reply = self.job.read(last)
+            reading = reading if isinstance(reply, Incomplete) else reply
         if not isinstance(reading, Incomplete):
             return reading
         if not last:

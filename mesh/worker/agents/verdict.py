@@ -4,6 +4,9 @@ Verdicts: finding the word with which an agent concludes its answer, however it 
 Models decorate a verdict with Markdown, a label or an emoji, and vary its punctuation. The same
 words also occur in quoted test output and in lists of steps. In doubt there is no verdict, so that
 the agent is asked, and a doubtful one is never read as a success.
+
+`APPROVE` and `MET` pass another's work, and their authors quote that work. So they count only as
+the author's own unqualified statement, in an answer that nowhere says otherwise.
 """
 
 from __future__ import annotations
@@ -18,7 +21,11 @@ from attrs import frozen
 CODE_BLOCK: Final = re.compile(
     r"^[ \t]{0,8}(```|~~~)[^\n]*\n(?P<code>.*?)^[ \t]{0,8}\1", re.MULTILINE | re.DOTALL
 )
-_SPELLINGS: Final = {"APPROVE": "APPROVED?", "REJECT": "REJECT(?:ED)?"}
+REVIEW_WORDS: Final = ("APPROVE", "REJECT")
+JUDGE_WORDS: Final = ("MET", "NOT MET")
+_SPELLINGS: Final = {"APPROVE": "APPROVED?", "REJECT": "REJECT(?:ED)?"} | dict.fromkeys(
+    ("NOT MET", "UNMET"), "(?:NOT[ _-]|UN)MET"
+)
 #: Emphasis, brackets, heading marks, emoji and spaces.
 _DECORATION: Final = r"(?:[^\w\n]|_){0,12}?"
 _CLOSING: Final = r"[*_`\])]{0,4}"
@@ -28,6 +35,55 @@ _SEPARATOR: Final = r"[ \t]{0,2}(?:[:\uff1a\u2013\u2014]|-{1,2}(?!\w)|[.!](?!\w)
 #: A choice that was not taken, in a list of check boxes.
 _UNTICKED: Final = re.compile(r"(?:\[ \]|☐).*")
 _LISTED: Final = re.compile(r"[ \t]*(?:[-*+•] |\d+[.)] |>)")
+_INDENTED: Final = re.compile(r" {4}| {0,3}\t")
+
+_NOT: Final = r"(?:\b(?:not|never|cannot|unable|refuse|partly|partially)|n['\u2019]t)"
+#: For each word that passes another's work, what denies it anywhere in an answer.
+_DENIALS: Final = {
+    "APPROVE": re.compile(
+        rf"REJECT|(?i:{_NOT}[\W_]{{1,6}}(?:\w+ ){{0,3}}[*_]*approv|\b(?:dis|un)approv"
+        r"|request(?:ing)?[ _]changes|changes[ _](?:requested|required)"
+        r"|\b(?:I|must|to) reject (?:this|it|the change)|^[\W_]{0,12}reject(?:ed)?[*_]*[:.])",
+        re.MULTILINE,
+    ),
+    "MET": re.compile(rf"(?i:{_NOT}[\W_]{{1,6}}(?:\w+ ){{0,2}}[*_]*me?et(?![^\W_])|\bunmet)"),
+}
+#: The value of a form's unused half.
+_UNUSED: Final = (
+    r"(?:no|nope|none|n/?a|false|null|nil|0|not applicable)[*_`\"']*[ \t\r]*(?:$|[^\w\s]|because)"
+)
+_IS_UNUSED: Final = re.compile(rf"[ \t*_`]{{0,8}}{_UNUSED}[^\w\n]*$", re.IGNORECASE | re.MULTILINE)
+#: What follows a verdict and withdraws it: a denial, a condition, a blank or a placeholder.
+_WITHDRAWAL: Final = re.compile(
+    rf"[\W_]{{0,12}}?(?:{_UNUSED}|(?:and a summary|not|never|can ?not"
+    r"|(?:ca|wo|do)n['\u2019]t|denied|declined|withheld|unknown|unsure|maybe|partial(?:ly)?|partly"
+    r"|pending|conditional(?:ly)?|except|but|provided|unless|subject to|yes ?/ ?no"
+    r"|(?:only )?(?:if|once|after|when))\b)"
+    r"|[ \t*]{0,8}(?:[❌✗✘🚫👎?<☐]|\[ \]|___|[-\u2013\u2014…]+[ \t\r]*$)",
+    re.IGNORECASE | re.MULTILINE,
+)
+#: What may precede one's own verdict on its line: whole sentences, emphasis, a tick and a label.
+_OWN_OPENING: Final = re.compile(
+    r"(?! {4}) {0,3}(?:[^\W\d](?:[^:\"`“«\u2018' ]| (?!')|')*[.!] |(?:[-*] )?\[[xX]\] |#{1,6} )?"
+    rf"[*_ \[✅✔☑👍\ufe0f]{{0,8}}(?P<label>{_LABEL}[*_ \[✅✔☑👍\ufe0f]{{0,8}})?(?P<code>`?)"
+)
+#: The end of a line that introduces a quotation, unless it announces the verdict.
+_LEAD_IN: Final = re.compile(
+    r"(?::|\b(?:prints?|printed|says?|said|reads|shows|writes|wrote|outputs|returns|contains))"
+    r"[*_]*\Z",
+    re.IGNORECASE,
+)
+_ANNOUNCEMENT: Final = re.compile(
+    r"(?:^|\. )[\W\d_]*(?:(?:my|final) ){0,2}(?:verdict|decision|conclusion)[\W_]*\Z", re.IGNORECASE
+)
+#: Code and quotations that may span lines, as CommonMark ends them. `open` is one without an end.
+_QUOTED: Final = re.compile(
+    r"^[ \t]*(?:[-*+] |\d+[.)] )?(?P<fence>`{3,}+(?![^\n]*`)|~{3,}+)"
+    r".*?(?:^[ \t]*(?P=fence)[`~]*[ \t\r]*$|(?P<open>\Z))"
+    r"|<(?P<tag>pre|code|blockquote)\b.*?(?:</(?P=tag)>|\Z)|<!--.*?(?:-->|\Z)|\"\"\".*?(?:\"\"\"|\Z)"
+    r"|(?<!\S)[\"“][^\"“”]*+[\"”](?!\w)|^ {0,3}>[^\n]*(?:\n[^\n]*\S[^\n]*)*",
+    re.MULTILINE | re.DOTALL,
+)
 
 
 @frozen
@@ -49,6 +105,9 @@ class _Mention:
     word: str
     start: int
     end: int
+    #: Where its line and the word itself start.
+    line: int
+    word_start: int
     #: Whether it is in a list item or a quotation, where it may be about a single step.
     is_listed: bool
 
@@ -62,13 +121,60 @@ def find_verdict(answer: str, words: Sequence[str]) -> Verdict | None:
     prose = _UNTICKED.sub(_hidden, CODE_BLOCK.sub(_hidden, answer))
     prose = prose.replace("[x]", "[*]").replace("[X]", "[*]").rstrip()
     mentions = list(_mentions(prose, words))
+    if words[0] in _DENIALS:
+        last = _judgement(answer, mentions, words[0])
+    else:
+        last = _report(answer, mentions, words[0])
+    return last and Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
+
+
+def _report(answer: str, mentions: list[_Mention], success: str) -> _Mention | None:
+    """Choose the verdict of an agent on its own work."""
     plain = [mention for mention in mentions if not mention.is_listed]
+    # Output that a failure quotes does not turn it into a success.
+    while len(plain) > 1 and plain[-1].word == success and _INDENTED.match(answer, plain[-1].line):
+        plain.pop()
     listed = mentions[mentions.index(plain[-1]) + 1 :] if plain else mentions
-    doubts = [mention for mention in listed if mention.word != words[0]]
-    if not mentions or (plain and doubts and plain[-1].word == words[0]):
+    doubts = [mention for mention in listed if mention.word != success]
+    if not mentions or (plain and doubts and plain[-1].word == success):
         return None
-    last = (plain or doubts or listed)[-1]
-    return Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
+    return (plain or doubts or listed)[-1]
+
+
+def _judgement(answer: str, mentions: list[_Mention], success: str) -> _Mention | None:
+    """Choose the verdict of an agent on another's work."""
+    quotations = list(_QUOTED.finditer(answer))
+    unquoted = _QUOTED.sub(_hidden, answer)
+    claims = [mention for mention in mentions if mention.word == success]
+    withdrawn = [claim for claim in claims if _WITHDRAWAL.match(answer, claim.end)]
+    own = [claim for claim in claims if _is_own(unquoted, claim)]
+    standing = [claim for claim in own if not _WITHDRAWAL.match(answer, claim.end)]
+    if against := [mention for mention in mentions if mention.word != success]:
+        last = ([mention for mention in against if not mention.is_listed] or against)[-1]
+        is_final = not standing or (last.start > standing[-1].start and not last.is_listed)
+        is_unused = bool(claims) and _IS_UNUSED.match(answer, last.end)
+        return last if is_final and not is_unused else None
+    is_doubtful = (
+        withdrawn
+        or any(quotation["open"] is not None for quotation in quotations)
+        or _DENIALS[success].search(_UNTICKED.sub("", answer))
+    )
+    return standing[-1] if standing and not is_doubtful else None
+
+
+def _is_own(text: str, claim: _Mention) -> bool:
+    """Whether *claim* is its author's statement. Quotations are hidden in *text*."""
+    opening = _OWN_OPENING.fullmatch(text, claim.line, claim.word_start)
+    word = text[claim.word_start : claim.end]
+    if opening is None or not word.upper().startswith(claim.word):
+        return False
+    if opening["code"] and "`" not in word:
+        return False
+    # Programs print a status, too.
+    if not word.isupper() and not _ANNOUNCEMENT.search(opening["label"] or ""):
+        return False
+    previous = text[max(claim.line - 200, 0) : claim.line].rstrip().rpartition("\n")[2]
+    return not _LEAD_IN.search(previous) or bool(_ANNOUNCEMENT.search(previous))
 
 
 def _hidden(match: re.Match[str]) -> str:
@@ -76,7 +182,7 @@ def _hidden(match: re.Match[str]) -> str:
 
 
 def _mentions(prose: str, words: Sequence[str]) -> Iterator[_Mention]:
-    choices = "|".join(f"(?P<{word}>{_SPELLINGS.get(word, word)})" for word in words)
+    choices = "|".join(f"(?P<w{n}>{_SPELLINGS.get(word, word)})" for n, word in enumerate(words))
     pattern = re.compile(
         rf"(?:^(?:\d{{1,2}}[.)])?|(?P<inline>(?<=[.!] ))){_DECORATION}"
         rf"(?P<label>{_LABEL}{_DECORATION})?(?P<word>(?i:{choices}))(?![^\W_])"
@@ -85,7 +191,7 @@ def _mentions(prose: str, words: Sequence[str]) -> Iterator[_Mention]:
     )
     last_paragraph = max((gap.end() for gap in re.finditer(r"\n[ \t\r]*\n", prose)), default=0)
     for match in pattern.finditer(prose):
-        word = next(word for word in words if match[word])
+        word = next(word for n, word in enumerate(words) if match[f"w{n}"])
         is_capitals, separator = match["word"].isupper(), match["separator"]
         is_opening = word != words[0] and match.start() == last_paragraph
         if match["inline"] is not None:
@@ -96,4 +202,5 @@ def _mentions(prose: str, words: Sequence[str]) -> Iterator[_Mention]:
             is_verdict = is_capitals or is_opening or match["label"] is not None
         if is_verdict:
             line = prose.rfind("\n", 0, match.start()) + 1
-            yield _Mention(word, match.start(), match.end(), bool(_LISTED.match(prose, line)))
+            is_listed = bool(_LISTED.match(prose, line))
+            yield _Mention(word, match.start(), match.end(), line, match.start("word"), is_listed)
