@@ -2,7 +2,8 @@
 File scopes: matching a repository's paths against patterns.
 
 Patterns work as in git: `*` and `?` stay within one folder, `**` spans any number of folders, a
-bare name matches at any depth, and a folder matches everything in it.
+bare name matches at any depth, and a folder matches everything in it. Brackets also
+stand for themselves, as in `app/[id]/page.tsx`.
 """
 
 from __future__ import annotations
@@ -72,12 +73,19 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
             reached = {
                 index + 1
                 for index in reached
-                if index < len(path) and fnmatchcase(path[index], part)
+                if index < len(path) and _is_named(path[index], part)
             }
         if not reached:
             return False
     # A matching folder matches its contents.
     return True
+
+
+def _is_named(name: str, part: str) -> bool:
+    if fnmatchcase(name, part):
+        return True
+    spelt = part.replace("\\[", "[").replace("\\]", "]")
+    return "[" in part and fnmatchcase(name, spelt.replace("[", "[[]"))
 
 
 def in_repository(folder: str, path: str) -> str | None:

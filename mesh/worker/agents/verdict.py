@@ -125,7 +125,9 @@ def find_verdict(answer: str, words: Sequence[str]) -> Verdict | None:
         last = _judgement(answer, mentions, words[0])
     else:
         last = _report(answer, mentions, words[0])
-    return last and Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
+    if last is None:
+        return None
+    return Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
 
 
 def _report(answer: str, mentions: list[_Mention], success: str) -> _Mention | None:

@@ -27,11 +27,20 @@ from mesh.features.policy.file_scopes import (
         ("*.md", ["README.md", "docs/a/b.md"], ["a.mdx"]),
         ("**/test_*.py", ["test_a.py", "x/y/test_b.py"], ["x/atest_b.py"]),
         ("./docs/**/img/?.png", ["docs/img/a.png", "docs/x/y/img/b.png"], ["docs/img/ab.png"]),
+        ("app/[id]/**", ["app/[id]/page.tsx", "app/d/page.tsx"], ["app/id/a", "app/[slug]/a"]),
+        ("app/[[...path]]/*.tsx", ["app/[[...path]]/page.tsx"], ["app/[...path]/page.tsx"]),
+        ("[id].*", ["pages/[id].tsx"], ["pages/id.tsx"]),
+        ("app/\\[id\\]/a", ["app/[id]/a"], ["app/i/a"]),
     ],
 )
 def test_patterns_match_as_in_git(pattern: str, inside: list[str], outside: list[str]) -> None:
     assert [path for path in inside if not is_within(path, [pattern])] == []
     assert [path for path in outside if is_within(path, [pattern])] == []
+
+
+@given(st.lists(st.text("ab[]!-^.()*?", min_size=1).map("a{}".format), min_size=1).map("/".join))
+def test_a_pattern_matches_the_path_that_it_spells(path: str) -> None:
+    assert is_within(path, [path])
 
 
 @given(st.text("a*/", max_size=64), st.text("a/", max_size=200))
