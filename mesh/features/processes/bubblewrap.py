@@ -5,19 +5,26 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Literal
+from typing import Final, Literal
 
 from attrs import frozen
 
 from mesh.core.errors import Precondition
 
+_OPTIONS: Final = {
+    "read": "--ro-bind-try",
+    "write": "--bind",
+    "empty": "--tmpfs",
+    "link": "--symlink",
+}
+
 
 @frozen
 class Mount:
-    """A path in the sandbox. It shows *source*, by default the same path of this machine."""
+    """A path in the sandbox. It shows or links to *source*, by default this machine's same path."""
 
     path: Path
-    access: Literal["read", "write", "empty"] = "read"
+    access: Literal["read", "write", "empty", "link"] = "read"
     source: Path | None = None
 
 
@@ -35,7 +42,6 @@ def mount_options(mounts: Iterable[Mount]) -> list[str]:
     """Return the options that make *mounts*, in that order. A missing read-only path is skipped."""
     words: list[str] = []
     for mount in mounts:
-        option = {"read": "--ro-bind-try", "write": "--bind", "empty": "--tmpfs"}[mount.access]
         source = () if mount.access == "empty" else (str(mount.source or mount.path),)
-        words += (option, *source, str(mount.path))
+        words += (_OPTIONS[mount.access], *source, str(mount.path))
     return words

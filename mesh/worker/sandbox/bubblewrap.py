@@ -23,8 +23,8 @@ from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.policy import CERTIFICATES
 from mesh.worker.sandbox.sandbox import Room, Sandbox, subcommand
+from mesh.worker.sandbox.visibility import Surroundings, java_options, proxy_variables
 
 #: The proxy's port in a cell. Tests and development servers are unlikely to want it.
 _PROXY_PORT: Final = 18_631
@@ -39,13 +39,6 @@ _ISOLATION: Final = (
     *("--unshare-all", "--unshare-user", "--cap-drop", "ALL", "--die-with-parent", "--new-session"),
     *("--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/var/tmp"),  # noqa: S108
 )
-#: Tools whose cache is not in `~/.cache` by default.
-_CACHES: Final = {
-    "npm_config_cache": "npm",
-    "CARGO_HOME": "cargo",
-    "GOMODCACHE": "go-modules",
-    "GRADLE_USER_HOME": "gradle",
-}
 #: If bubblewrap died of SIGTERM, the command would be killed without its time to clean up.
 _IGNORING_SIGTERM: Final = ("/bin/sh", "-c", 'trap "" TERM; exec "$@"', "sh")
 _SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGSEGV, signal.SIGTERM)
@@ -56,7 +49,7 @@ class Bubblewrap(Sandbox):
     """Confines commands with the bubblewrap at *program*."""
 
     program: str
-    _base: list[Mount] = field(init=False)
+    surroundings: Surroundings = field(init=False)
     #: Git's settings by worktree.
     _settings: Callable[[Path], list[tuple[str, str]]] = field(
         factory=lambda: lru_cache(_WORKTREES_KEPT)(git_settings), init=False
@@ -71,15 +64,7 @@ class Bubblewrap(Sandbox):
 
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
-        programs = mounts.installations(os.environ.get("PATH", ""), Path.home())
-        certificates = (Path(os.environ.get(name, "")) for name in CERTIFICATES)
-        self._base = [
-            *mounts.system(),
-            *map(Mount, programs),
-            *(Mount(path) for path in certificates if path.is_absolute() and path.is_file()),
-            *map(Mount, self.policy.readable),
-            *(Mount(path, "write") for path in self.policy.writable),
-        ]
+        self.surroundings = Surroundings.survey(self.policy, node=self.home.path, top=self.top)
 
     def _accounts(self, room: Room) -> list[Mount]:
         """Return account files that name the user, even one from a directory service."""
@@ -123,17 +108,11 @@ class Bubblewrap(Sandbox):
             ],
         }
 
-    def _mounts(self, room: Room) -> list[Mount]:
-        home, private, login = Path.home(), room.files / "home", self.policy.login
+    def _mounts(self, room: Room, named: Sequence[Path] = ()) -> list[Mount]:
+        home, private, login = Path.home().resolve(), room.files / "home", self.policy.login
         private.mkdir()
-        # The command could have replaced a path in its folder with a link to anywhere.
-        base = [
-            *self._base,
-            *self._accounts(room),
-            *map(Mount, self.policy.scripts if room.seat else ()),
-        ]
-        found = [mount for mount in base if not f"{mount.path}/".startswith(f"{room.top}/")]
-        found = [Mount(home, "write", private), *found, Mount(room.top, "write")]
+        self.surroundings.furnish(home=private, cache=room.cache())
+        found = [*self._accounts(room), Mount(home, "write", private)]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
             login.copy_settings(private)
@@ -144,8 +123,9 @@ class Bubblewrap(Sandbox):
                     found.append(Mount(home / name, "write", source))
         # At the real home's path, so that the key is hidden even inside a folder that is shown.
         if self.home.path.is_dir():
-            found.append(Mount(self.home.path, "write", room.files / "mesh"))
-        return found
+            found.append(Mount(self.home.path.resolve(), "write", room.files / "mesh"))
+        named = [*named, *(self.policy.scripts if room.seat else ())]
+        return mounts.realise(self.surroundings.visibility(room.top, named), found)
 
     def _git_mounts(self, room: Room, layout: Layout) -> list[Mount]:
         view = GitView(layout, room.files / "git")
@@ -161,12 +141,10 @@ class Bubblewrap(Sandbox):
             entries = filter(None, Git(self.top).run(*listing).output.split("\0"))
             sources = ((self.top / entry.partition("\n")[2]).resolve() for entry in entries)
             paths += [layout.common / "modules", *(s for s in sources if self.top in s.parents)]
-        return [*found, *map(Mount, paths)]
+        return [*self._mounts(room, paths), *found]
 
     def _furnish(self, room: Room) -> Cell:
-        found = self._mounts(room)
-        if room.layout is not None:
-            found += self._git_mounts(room, room.layout)
+        found = self._git_mounts(room, room.layout) if room.layout else self._mounts(room)
         if room.git and subcommand(room.git) != "submodule":
             return _Cell(self, room, found, {})
         # Clients use no proxy for this machine, so its listed ports are forwarded.
@@ -180,14 +158,15 @@ class Bubblewrap(Sandbox):
         return _Cell(self, room, [*found, Mount(_PORTS, source=room.files / "ports.sock")], ports)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
-        cache, proxy = Path.home() / ".cache", f"http://127.0.0.1:{_PROXY_PORT}"
-        proxies = {"http_proxy": proxy, "https_proxy": proxy, "no_proxy": "localhost,127.0.0.1,::1"}
+        passed = self._environment(room, full)
+        # Java prints these options at each start, so it gets them only if it may reach a host.
+        if room.proxy.rules:
+            options = (passed.get("JAVA_TOOL_OPTIONS"), java_options(_PROXY_PORT))
+            passed["JAVA_TOOL_OPTIONS"] = " ".join(filter(None, options))
         return {
-            **{name: str(cache / folder) for name, folder in _CACHES.items()},
-            **self._environment(room, full),
-            **proxies,
-            **{name.upper(): value for name, value in proxies.items()},
-            "NODE_USE_ENV_PROXY": "1",
+            **self.surroundings.variables(Path.home() / ".cache"),
+            **passed,
+            **proxy_variables(_PROXY_PORT),
             "HOME": str(Path.home()),
             "MESH_HOME": str(self.home.path),
             # Its settings are in the private git directory, without any credentials.

@@ -29,7 +29,6 @@ from mesh.core import reflog
 from mesh.features.processes.bubblewrap import Mount
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.mounts import is_system
 
 #: Where a cell sees the clone's objects.
 _OBJECTS: Final = Path("/run/mesh/objects")
@@ -79,7 +78,7 @@ def named_files(layout: Layout, settings: list[tuple[str, str]]) -> list[Path]:
     files = named("core.excludesfile", "core.attributesfile")
     files += [Path.home() / ".config/git" / name for name in ("ignore", "attributes")]
     outside = [path for path in (*links, *files) if not path.is_relative_to(layout.top)]
-    return [path for path in (*folders, *outside) if path.exists() and not is_system(path)]
+    return [path for path in (*folders, *outside) if path.exists()]
 
 
 def config_text(settings: list[tuple[str, str]]) -> str:

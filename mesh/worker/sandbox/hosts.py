@@ -10,7 +10,7 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core.errors import UsageError
-from mesh.worker.sandbox import registries
+from mesh.worker.sandbox.registries import SETS
 
 _WEB_PORTS: Final = (80, 443)
 _AUTHORITY: Final = re.compile(
@@ -54,18 +54,15 @@ class Host:
 
 
 def parse_rules(values: Iterable[str]) -> tuple[Host, ...]:
-    """Read the values of `mesh.allowHost`. Raises UsageError or Precondition."""
+    """Read the hosts in values of `mesh.allowHost`. Raises UsageError."""
     rules = []
     for word in (word for value in values for word in value.replace(",", " ").split()):
-        is_set = word.lower() in registries.NAMES
-        for text in registries.hosts_of(word.lower()) if is_set else (word,):
-            if (rule := Host.parse(text)) is None:
-                raise UsageError(
-                    f"the git setting mesh.allowHost has {word!r:.80}, which is not a host",
-                    hint="use HOST, HOST:PORT or *.DOMAIN, without a scheme; or "
-                    + ", ".join(registries.NAMES),
-                )
-            rules.append(rule)
+        if (rule := Host.parse(word)) is None:
+            raise UsageError(
+                f"the git setting mesh.allowHost has {word!r:.80}, which is not a host",
+                hint=f"use HOST, HOST:PORT or *.DOMAIN, without a scheme; or {', '.join(SETS)}",
+            )
+        rules.append(rule)
     return tuple(dict.fromkeys(rules))
 
 

@@ -50,6 +50,18 @@ class Layout:
         is_task = is_task if self.top.parent.name == WORKTREES else None
         return f"refs/heads/{prefix_of(self.top.name)}" if is_task else None
 
+    def checkouts(self) -> list[Path]:
+        """Return every worktree of the clone, and its common git directory, all resolved."""
+        found = [self.top, self.common]
+        found += [self.common.parent] if self.common.name == ".git" else []
+        with suppress(OSError):
+            for directory in (self.common / "worktrees").iterdir():
+                # There may be hundreds inside this one, which covers them.
+                line = _line(directory / "gitdir")
+                if line and not line.startswith(f"{self.top}/"):
+                    found.append((directory / line).parent.resolve())
+        return found
+
     def pointers(self) -> list[Path]:
         """Return the files that tell git where its directory and its configuration are."""
         names = ("commondir", "gitdir", "config.worktree")

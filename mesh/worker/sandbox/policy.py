@@ -15,13 +15,13 @@ from mesh.core.errors import UsageError
 from mesh.worker.forge.discovery import TOKEN_VARIABLES
 from mesh.worker.sandbox.hosts import Host, parse_rules
 from mesh.worker.sandbox.logins import Login
+from mesh.worker.sandbox.registries import SETS, Registry, registries_in
+from mesh.worker.sandbox.toolchains import CERTIFICATES, VARIABLES
 
-#: Variables that name a file with certificates, which is then readable too.
-CERTIFICATES: Final = ("SSL_CERT_FILE", "NODE_EXTRA_CA_CERTS", "REQUESTS_CA_BUNDLE")
 _VARIABLES: Final = (
     *("PATH", "HOME", "USER", "LOGNAME", "SHELL", "TERM", "TZ", "CI", "NO_COLOR"),
-    *("LANG", "LANGUAGE", "LC_*", "GIT_AUTHOR_*", "GIT_COMMITTER_*", "JAVA_HOME"),
-    *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES),
+    *("LANG", "LANGUAGE", "LC_*", "GIT_AUTHOR_*", "GIT_COMMITTER_*"),
+    *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES, *VARIABLES),
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
 WITHHELD: Final = (*TOKEN_VARIABLES, "SSH_AUTH_SOCK")
@@ -38,6 +38,7 @@ class Policy:
     writable: tuple[Path, ...] = ()
     login: Login = field(factory=Login)
     scripts: tuple[Path, ...] = ()
+    registries: tuple[Registry, ...] = ()
 
     @classmethod
     def read(cls, setting: Callable[[str], Sequence[str]], top: Path, login: Login) -> Policy:
@@ -58,7 +59,11 @@ class Policy:
             tuple(_path(key, value, top) for value in setting(key) if value)
             for key in ("mesh.allowRead", "mesh.allowWrite")
         )
-        return cls(parse_rules(setting("mesh.allowHost")), tuple(names), readable, writable, login)
+        words = [w for value in setting("mesh.allowHost") for w in value.replace(",", " ").split()]
+        registries = registries_in(words)
+        listed = [word for word in words if word.lower() not in SETS]
+        hosts = parse_rules([*listed, *(host for found in registries for host in found.hosts)])
+        return cls(hosts, tuple(names), readable, writable, login, registries=registries)
 
     def rules(self, *, is_agent: bool) -> tuple[Host, ...]:
         return (*self.hosts, *self.login.rules()) if is_agent else self.hosts

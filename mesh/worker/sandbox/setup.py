@@ -40,7 +40,7 @@ def open_sandbox(
 
     top = layout.top if layout else folder
     policy = Policy.read(setting, top, LOGINS.get(agent or "", Login()))
-    policy = evolve(policy, scripts=scripts(words, top))
+    policy = evolve(policy, scripts=scripts(words))
     if wrap:
         return Wrapper(policy, home, top, wrap)
     return Bubblewrap(policy, home, top, find_bubblewrap())

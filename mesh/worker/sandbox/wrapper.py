@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from attrs import define, frozen
+from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
-from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.git_view import git_settings, named_files
 from mesh.worker.sandbox.sandbox import Room, Sandbox
+from mesh.worker.sandbox.visibility import Surroundings
 
 #: What the tool itself may need. These are not listed as variables for the command.
 _TOOL_VARIABLES: Final = ("DOCKER_", "CONTAINER_", "CONTAINERS_", "XDG_RUNTIME_DIR")
@@ -25,6 +25,11 @@ class Wrapper(Sandbox):
     """Puts the shell text *prefix* in front of each command."""
 
     prefix: str
+    surroundings: Surroundings = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        self.surroundings = Surroundings.survey(self.policy, node=self.home.path, top=self.top)
 
     def failure(self, output: str) -> Precondition:
         return Precondition(
@@ -35,12 +40,8 @@ class Wrapper(Sandbox):
 
     def describe(self, room: Room) -> dict[str, list[str]]:
         layout, login = room.layout, self.policy.login
-        read = [
-            *mounts.installations(os.environ.get("PATH", ""), Path.home()),
-            *self.policy.readable,
-        ]
-        read += self.policy.scripts if room.seat else ()
-        read = [path for path in read if not path.is_relative_to(room.top)]
+        seen = self.surroundings.visibility(room.top, self.policy.scripts if room.seat else ())
+        read = seen.names("read")
         write = [room.top, room.cache(), room.files / "mesh", *self.policy.writable]
         if layout is not None:
             read += [layout.common] if layout.is_linked else []

@@ -51,7 +51,7 @@ def test_only_this_machine_can_be_listed_by_a_local_address():
 
 
 def test_a_refusal_names_the_setting_that_allows_the_host():
-    for target in (Host("other.example", 443), Host("::2", 99), *parse_rules(["@registries"])):
+    for target in (Host("other.example", 443), Host("::2", 99), Host("mirror.test", 81)):
         reached = Host(target.name, target.port or 443)
         setting = refusal(RULES, reached).rpartition("mesh.allowHost ")[2]
         assert refusal(parse_rules([setting]), reached) is None
