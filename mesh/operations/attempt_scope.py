@@ -100,6 +100,11 @@ def confined_arguments(
     for argument in _FORBIDDEN:
         if args.get(argument) not in (None, False, ()):
             raise _denied(f"use {name} with {argument}")
+    if name == "decide" and args["supersedes"]:
+        raise Denied(
+            "a confined command cannot supersede a decision",
+            hint="propose the change to a person: mesh ask",
+        )
     if name == "file_upload" and args["role"] in _EVIDENCE:
         raise _denied(f"attach a file with the role {args['role']}")
     if name in _ON_TASK:
@@ -114,9 +119,10 @@ def confined_arguments(
     return {**args, **{key: value for key, value in fixed.items() if key in args}}
 
 
-def has_own_default(token: Token, operation: Operation) -> bool:
-    """Whether an omitted place means the shared memory, rather than the token's subtree."""
-    return isinstance(token, AttemptToken) and operation.name in _MEMORY
+def has_own_default(store: Store, token: Token, operation: Operation) -> bool:
+    """Whether an omitted place means the shared memory: the token's project is the whole tree."""
+    is_memory_call = isinstance(token, AttemptToken) and operation.name in _MEMORY
+    return is_memory_call and token.under == id_text(store.root)
 
 
 def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write]) -> None:
@@ -126,13 +132,17 @@ def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write])
         item = write.parent if isinstance(write, Create) else write.node
         # An item that does not exist yet is created by this batch, whose Create is checked.
         is_own = not store.exists(item) or token.task in (item, *ancestors_of(store, item))
-        if not is_own and not (operation in _MEMORY and _writes_memory(store, write, item)):
+        if not is_own and not (operation in _MEMORY and _writes_memory(store, token, write, item)):
             raise _denied("change anything outside its task")
         if operation in _EDITS:
             _check_edit(store, token, write)
 
 
-def _writes_memory(store: Store, write: Write, item: WorknodeId) -> bool:
+def _writes_memory(store: Store, token: AttemptToken, write: Write, item: WorknodeId) -> bool:
+    if token.under != id_text(store.root):
+        # What it remembers reaches the prompts of its own project only.
+        place = item if isinstance(write, Create) else store.parent(item)
+        return place is not None and id_text(place) == token.under
     is_folder = isinstance(write, Create) and write.shared_key == _MEMORY_FOLDER.encode()
     return is_memory(store, item) or (is_folder and item == store.root)
 

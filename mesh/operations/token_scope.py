@@ -57,7 +57,8 @@ def scoped_arguments(
     if not token.under:
         return args
     names = operation.subtree or ()
-    if names and args[names[0]] in (None, "") and not has_own_default(token, operation):
+    store = context.node.replica.store
+    if names and args[names[0]] in (None, "") and not has_own_default(store, token, operation):
         args[names[0]] = token.under
     for name in names:
         value = args[name]

@@ -57,6 +57,40 @@ async def test_it_shares_the_memory(tmp_path):
         assert len(await agent.do("recall")) == len(await anna.do("recall")) == 4
 
 
+async def test_what_it_remembers_is_stored_in_its_project(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, task, *_):
+        error = "KeyError: colour in render"
+        known = await anna.do("error_add", text=error, fix="Add a default")
+        memory, shop = [(await anna.do("show", node=n))["parent"] for n in (known["id"], task)]
+        for name, arguments in (
+            ("remember", {"text": "The tests need a database"}),
+            ("decide", {"question": "Which format?", "choice": "JSON"}),
+            ("error_add", {"text": error, "fix": "Skip it"}),
+            ("error_add", {"text": error, "fix": "Skip it for good"}),
+        ):
+            record = await agent.do(name, **arguments)
+            assert (await anna.do("show", node=record["id"]))["parent"] == shop
+            with pytest.raises(Denied):
+                await agent.do(name, under=memory, **arguments)
+        assert (await anna.do("show", node=known["id"]))["fields"]["fix"] == "Add a default"
+
+
+async def test_a_persons_decision_stands_wherever_it_is_stored(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, task, *_):
+        for place in (None, (await anna.do("show", node=task))["parent"], task):
+            old = (await anna.do("decide", question="Skip?", choice="No", under=place))["id"]
+            before = await anna.do("export")
+            for name, arguments in (
+                ("decide", {"question": "Skip?", "choice": "Yes", "supersedes": old}),
+                ("update", {"node": old, "status": "superseded"}),
+                ("update", {"node": old, "set": [["choice", "Yes"]]}),
+                ("archive", {"node": old}),
+            ):
+                with pytest.raises(Denied):
+                    await agent.do(name, **arguments)
+            assert await anna.do("export") == before
+
+
 async def test_it_finishes_its_task_unless_a_gate_must_see_its_commits(tmp_path):
     async with attempt(tmp_path) as (anna, agent, task, *_):
         await anna.do("gate_add", name="tests", run="true")
