@@ -42,6 +42,12 @@ _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 _KEPT: Final = ("PATH", "LANG", "LC_ALL")
 #: Options that make no sense in a command that is started again and again.
 _ONE_OFF: Final = ("--until-empty", "--dry-run", "--take-over", "--home")
+#: Folders of a Mac's user that a program may read only after a prompt, which no service gets.
+_GUARDED_FOLDERS: Final = ("Desktop", "Documents", "Downloads", "Library/Mobile Documents")
+_NO_KEYCHAIN: Final = (
+    "this service cannot open your login keychain, where Claude Code, gh and git keep their "
+    "logins; pass tokens with --env, such as CLAUDE_CODE_OAUTH_TOKEN from `claude setup-token`"
+)
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 _LOGIN: Final = re.compile(
     r"(ANTHROPIC|CLAUDE_CODE|OPENAI|CODEX|GEMINI|GH|GITHUB|GITEA|FORGEJO)_\w*(KEY|TOKEN)"
@@ -159,7 +165,9 @@ def install(
             "--name and --env are for a worker or lander",
             hint="add its command: mesh service install work ARGUMENTS",
         )
-    unit = service_of(home.path, is_system=system, worker=files.name if files else None)
+    has_desktop = not _is_mac() or system or is_printed or _has_desktop()
+    worker = files.name if files else None
+    unit = service_of(home.path, is_system=system, worker=worker, has_desktop=has_desktop)
     if is_printed:
         app.done({**_data(unit), "text": unit.text}, unit.text.rstrip())
         return
@@ -171,10 +179,33 @@ def install(
             home.lock().release()
         _install(unit)
         app.done(_data(unit) | {"active": True}, f"✓ {unit.name} is started\n  {unit.path}")
-    if not system and sys.platform == "darwin":
+    if _is_mac() and not has_desktop:
+        app.note("nobody is logged in at this Mac's screen; to start it at boot, use --system")
+    if _is_mac() and files is not None and (system or not has_desktop):
+        app.note(_NO_KEYCHAIN)
+    if not system and _is_mac():
         app.note(f"if peers or a git server say `No route to host`: {LOCAL_NETWORK_REMEDY}")
     elif not system and not _lingers():
         app.note("it runs only while you are logged in; to change that: loginctl enable-linger")
+
+
+def _is_mac() -> bool:
+    return sys.platform == "darwin"
+
+
+def _has_desktop() -> bool:
+    return _execute(("launchctl", "print", f"gui/{os.getuid()}")).returncode == 0
+
+
+def _failure_hint(folder: Path) -> str:
+    """Return the likely remedy for a command that works in a terminal, but not as a service."""
+    for name in _GUARDED_FOLDERS if _is_mac() else ():
+        if folder.is_relative_to(Path.home().resolve() / name):
+            return f"macOS keeps services out of ~/{name}; move the checkout, for example to ~/src"
+    return (
+        "a service lacks your shell's variables, such as SSH_AUTH_SOCK; pass each that it needs "
+        "with --env"
+    )
 
 
 def _install(unit: Service) -> None:
@@ -199,9 +230,9 @@ def _install_worker(
 ) -> None:
     """Start the service, and take it back if its command fails in the service's environment."""
     if unit.path.exists():
-        _uninstall(unit)
+        _uninstall(old := service_of(files.home, is_system=is_system, worker=files.name))
         # launchd refuses a job until its predecessor has ended.
-        _wait_while(app, lambda: _execute(unit.status).returncode == 0, f"stopping {files.name}")
+        _wait_while(app, lambda: _execute(old.status).returncode == 0, f"stopping {files.name}")
     try:
         files.save(definition)
     except OSError as error:
@@ -219,8 +250,7 @@ def _install_worker(
         files.delete()
         raise Precondition(
             f"{files.name} failed as a service, and was removed: {files.last_output()}",
-            hint="a service lacks your shell's variables, such as SSH_AUTH_SOCK; pass each that it "
-            "needs with --env",
+            hint=_failure_hint(Path(definition.folder)),
         )
     data = _worker_data(files, is_system=is_system)
     app.done(data, f"✓ {_worker_line(data)}\n  {unit.path}")

@@ -92,9 +92,11 @@ def run(options: Options, ready: OnReady, progress: Report = lambda _: None) -> 
     gc.disable()
     import trio  # noqa: PLC0415 - the client commands import this module's `Options` alone
 
+    from mesh.observe.limits import raise_open_files_limit  # noqa: PLC0415 - as above
     from mesh.storage.keyfile import disable_core_dumps  # noqa: PLC0415 - as above
 
     disable_core_dumps()
+    raise_open_files_limit()
     manager, is_starting = ServiceManager.take(), True
 
     def report(text: str) -> None:

@@ -12,6 +12,8 @@ import pwd
 import re
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
@@ -24,6 +26,8 @@ WATCHDOG_S: Final = 120
 RESTART_S: Final = 10
 #: Runs `mesh` when no executable of that name exists.
 _PROGRAM: Final = "import worknode_mesh; worknode_mesh.main()"
+#: The domain `user/UID` takes only jobs that have this key (launchd.plist(5)).
+_SESSION_TYPE: Final = "LimitLoadToSessionType"
 _NODE_SETTINGS: Final = f"""\
 Type=notify
 Restart=on-failure
@@ -64,13 +68,23 @@ class Service:
 
 
 def service_of(
-    home: Path, *, is_system: bool, platform: str = sys.platform, worker: str | None = None
+    home: Path,
+    *,
+    is_system: bool,
+    platform: str = sys.platform,
+    worker: str | None = None,
+    has_desktop: bool | None = None,
 ) -> Service:
-    """Return the service of the node in *home*, or of its worker or lander named *worker*."""
+    """
+    Return the service of the node in *home*, or of its worker or lander named *worker*.
+
+    *has_desktop* says whether the user is logged in at a Mac's screen; None means as when the
+    service was installed.
+    """
     # A machine may run many nodes, so derive the name from the home's path.
     name = f"worknode-mesh-{blake2b(os.fsencode(home), digest_size=4).hexdigest()}"
     words = ("up", "--foreground") if worker is None else ("service", "run", worker)
-    make = _launchd if platform == "darwin" else _systemd
+    make = partial(_launchd, has_desktop=has_desktop) if platform == "darwin" else _systemd
     return make(
         name if worker is None else f"{name}-{worker}",
         home,
@@ -136,11 +150,21 @@ def _quoted(word: str) -> str:
 
 
 def _launchd(
-    name: str, home: Path, command: Sequence[str], *, is_system: bool, node: str | None
+    name: str,
+    home: Path,
+    command: Sequence[str],
+    *,
+    is_system: bool,
+    node: str | None,
+    has_desktop: bool | None,
 ) -> Service:
     library = Path("/Library") if is_system else Path.home() / "Library"
     path = library / ("LaunchDaemons" if is_system else "LaunchAgents") / f"{name}.plist"
-    domain = "system" if is_system else f"gui/{os.getuid()}"
+    is_background = has_desktop is False
+    if has_desktop is None:
+        with suppress(OSError):
+            is_background = _SESSION_TYPE.encode() in path.read_bytes()
+    domain = "system" if is_system else f"{'user' if is_background else 'gui'}/{os.getuid()}"
     settings = {
         "Label": name,
         "ProgramArguments": list(command),
@@ -155,6 +179,8 @@ def _launchd(
         settings["ProcessType"] = "Interactive"
     if is_system:
         settings["UserName"] = _owner(home)
+    elif is_background:
+        settings[_SESSION_TYPE] = "Background"
     return Service(
         name,
         path,

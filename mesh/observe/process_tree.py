@@ -4,7 +4,7 @@ Process trees: finding and ending everything that a command has started.
 `mesh work` and `mesh spawn` start a command in a new session, with a marker variable in its
 environment. A process belongs to the tree if it is in that session, carries the marker, or descends
 from a process that does. Only one that leaves the session, drops the marker and outlives its parent
-escapes.
+escapes. macOS hides the marker of its own programs, so there the tree remembers its members.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from mesh.core.sessions import Process
-from mesh.observe.processes import has_variable, inspect_process, process_table
+from mesh.observe.processes import has_variable, inspect_process, is_running, process_table
 
 #: The time between SIGTERM and SIGKILL.
 GRACE_S: Final = 5.0
@@ -36,14 +36,21 @@ class ProcessTree(NamedTuple):
     Attributes:
         marker: An environment variable that identifies them by inheritance, as `NAME=VALUE`.
         leader: The command's own process, if known. It may have exited.
+        known: Processes that were members earlier.
     """
 
     marker: str
     leader: Process | None = None
+    known: frozenset[Process] = frozenset()
 
     @classmethod
     def of_worker(cls, session: str, leader: Process | None = None) -> ProcessTree:
         return cls(f"{WORKER_MARKER}={session}", leader)
+
+    def remembering(self) -> ProcessTree:
+        """Return this tree with its present members as `known`, leaving out a search by marker."""
+        found = map(inspect_process, self._replace(marker="").members())
+        return self._replace(known=frozenset(info.process for info in found if info))
 
     def members(self) -> list[int]:
         """
@@ -53,10 +60,10 @@ class ProcessTree(NamedTuple):
         """
         session = self._session()
         children: defaultdict[int, list[int]] = defaultdict(list)
-        pids = []
+        pids = [process.pid for process in self.known if is_running(process)]
         for entry in process_table():
             children[entry.parent].append(entry.pid)
-            if entry.session == session or has_variable(entry.pid, self.marker):
+            if entry.session == session or (self.marker and has_variable(entry.pid, self.marker)):
                 pids.append(entry.pid)
         for pid in pids:
             pids.extend(children.pop(pid, ()))

@@ -18,6 +18,8 @@ from mesh.core.sessions import Process
 
 _PROC: Final = Path("/proc")
 _ZOMBIE: Final = "Z"
+#: What psutil raises besides its own errors, if macOS withholds arguments (giampaolo/psutil 2854).
+_WITHHELD: Final = (OSError, SystemError, RuntimeError)
 
 
 class ProcessInfo(NamedTuple):
@@ -145,13 +147,18 @@ def process_table() -> Iterator[TableEntry]:
                 yield TableEntry(pid, parent, os.getsid(pid))
 
 
+def shows_variables() -> bool:
+    """Whether `has_variable` sees all of this user's processes. macOS hides its own programs'."""
+    return _has_proc()
+
+
 def has_variable(pid: int, variable: str) -> bool:
     """Whether a process started with the environment variable `NAME=VALUE`; False if unknown."""
     if (environment := _read(pid, "environ")) is not None:
         return b"\0%s\0" % os.fsencode(variable) in b"\0" + environment
     if psutil := _psutil():
         name, _, value = variable.partition("=")
-        with suppress(psutil.Error, OSError):
+        with suppress(psutil.Error, *_WITHHELD):
             return bool(psutil.Process(pid).environ().get(name) == value)
     return False
 
@@ -203,6 +210,8 @@ def _inspect_by_psutil(pid: int) -> ProcessInfo | None:
         created_s = _unadjusted_create_time(process)
     except psutil.Error:
         return None
+    except _WITHHELD:
+        return _inspect_by_ps(pid)
     if created_s is None:
         return _inspect_by_ps(pid)
     # The same text as `ps` prints in UTC, so that both sources agree.

@@ -15,13 +15,15 @@ from typing import IO, Final
 
 from mesh.core.sessions import Process
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
-from mesh.observe.processes import identity
+from mesh.observe.processes import identity, shows_variables
 from mesh.worker.protocols import Stream
 
 #: Variables that would point git at another repository, as they do inside a hook.
 REDIRECTING: Final = ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_COMMON_DIR")
 _READ_BYTES: Final = 64 * 1024
 _POLL_S: Final = 0.2
+#: How often the command's descendants are noted, on a system that hides their marker.
+_REMEMBER_S: Final = 1.0
 #: Reads after the tree has ended. A process that escaped it could write for ever.
 _FINAL_READS_MAX: Final = 64
 
@@ -61,6 +63,7 @@ class SupervisedProcess:
         )
         self.leader: Process = identity(self._process.pid)
         self._tree = ProcessTree.of_worker(marker, self.leader)
+        self._remember_at_s = time.monotonic()
         self._on_output = on_output
         self._selector = selectors.DefaultSelector()
         for name, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
@@ -72,6 +75,8 @@ class SupervisedProcess:
 
     def wait(self, timeout_s: float = _POLL_S) -> bool:
         """Read output for at most *timeout_s*; return whether the command itself has exited."""
+        if time.monotonic() >= self._remember_at_s + _REMEMBER_S and not shows_variables():
+            self._tree, self._remember_at_s = self._tree.remembering(), time.monotonic()
         if self._selector.get_map():
             self._read(timeout_s)
         else:

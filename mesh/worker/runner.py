@@ -23,6 +23,7 @@ from mesh.api.socket.client import RESPONSE_TIMEOUT_S
 from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
+from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.storage.worker_registry import Registration, clear_stop, record_stop
 from mesh.worker.breaker import Breaker
@@ -120,6 +121,7 @@ class Worker:
         """
         registration = Registration(self.connection.home.path, self.connection.process)
         clear_stop(registration.home)
+        raise_open_files_limit()
         # Whatever the workspace starts, such as git or a check, ends with the worker too.
         os.environ[WORKER_MARKER] = self.connection.session
         self.toolkit.watchdog.guard(self.connection.session)

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import errno
 import json
+import os
+import sys
 import time
 
 # Use the C module directly: importing `socket` takes a tenth of a command's time.
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 #: How long to wait for a response; slightly longer than the node waits for its disk.
 RESPONSE_TIMEOUT_S: Final = 35.0
 _CONNECT_RETRY_S: Final = 0.05
+_PLATFORM: Final[str] = sys.platform
 #: The longest single read. A signal that arrives just before a read does not interrupt it, and
 #: Python runs the handler only when the read returns.
 _READ_S_MAX: Final = 0.5
@@ -120,7 +123,7 @@ def connect(path: Path | str, timeout_s: float) -> socket:
         except OSError as error:
             connection.close()
             _raise_if_sandboxed(error)
-            if not isinstance(error, BlockingIOError):
+            if not isinstance(error, BlockingIOError) and not _is_full_on_macos(path, error):
                 raise NotRunning from error
             if time.monotonic() >= deadline_s:
                 raise Unavailable(
@@ -129,6 +132,25 @@ def connect(path: Path | str, timeout_s: float) -> socket:
             time.sleep(_CONNECT_RETRY_S)
         else:
             return connection
+
+
+def _is_full_on_macos(path: Path | str, error: OSError) -> bool:
+    """Whether the socket that gave *error* is that of a running node, whose queue is full."""
+    if not isinstance(error, ConnectionRefusedError) or _PLATFORM != "darwin":
+        return False
+    import fcntl  # noqa: PLC0415 - only after this error
+
+    home = os.path.realpath(path).rsplit("/", 2)[0]
+    with suppress(OSError, ValueError), open(f"{home}/node.lock", "rb") as lock:  # noqa: PTH123
+        # A socket that is older than the lock was left by a killed node.
+        if os.stat(path).st_mtime_ns >= os.fstat(lock.fileno()).st_mtime_ns:  # noqa: PTH116
+            # Trying a free lock could keep a node from starting.
+            os.kill(int(lock.read()), 0)
+            try:
+                fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                return True
+    return False
 
 
 def _raise_if_sandboxed(error: OSError) -> None:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from email.message import Message
 from email.utils import parsedate_to_datetime
 from http.client import HTTPException
+from ssl import SSLCertVerificationError
 from typing import Any, Final, TypeVar
 from urllib.parse import urljoin, urlsplit
 from urllib.request import HTTPErrorProcessor, Request, build_opener
@@ -21,7 +22,13 @@ from attrs import define, field, frozen
 from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.forge.protocol import ForgeDown, ForgeRefused, RateLimited, TokenRefused
+from mesh.worker.forge.protocol import (
+    CertificateRefused,
+    ForgeDown,
+    ForgeRefused,
+    RateLimited,
+    TokenRefused,
+)
 
 _T = TypeVar("_T")
 
@@ -237,6 +244,12 @@ class Http:
                 url = urljoin(url, answer.headers["Location"])
             except (OSError, HTTPException, ValueError) as error:
                 cause = getattr(error, "reason", error)
+                if isinstance(cause, SSLCertVerificationError):
+                    raise CertificateRefused(
+                        f"the certificate of {self.host} is not trusted: {cause!s:.200}",
+                        hint="name your root certificates in SSL_CERT_FILE, or for Python from "
+                        "python.org run its `Install Certificates.command`; then start again",
+                    ) from None
                 raise ForgeDown(
                     f"no answer from {self.host}: {cause!s:.200}", hint="it is tried again"
                 ) from None

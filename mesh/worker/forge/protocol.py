@@ -32,6 +32,12 @@ class TokenRefused(Obstacle, Denied):
     is_shared = True
 
 
+class CertificateRefused(TokenRefused):
+    """This machine does not trust the forge's certificate, and so cannot present the token."""
+
+    code = "certificate_refused"
+
+
 class ForgeRefused(Precondition):
     """The forge has refused a request with this HTTP *status*."""
 

@@ -13,6 +13,7 @@ from typing import Final
 from attrs import define, evolve, field, frozen
 
 from mesh.worker.git import completeness, conflicts, local_files, references
+from mesh.worker.git.case_twins import case_twins
 from mesh.worker.git.change import Change
 from mesh.worker.git.conflicts import Unmerged
 from mesh.worker.git.opening import Opening
@@ -234,7 +235,10 @@ class TaskBranch:
         status = git.paths("status", "--porcelain", "-unormal", "--ignore-submodules=none")
         opened_at = self.opening.commit if self.opening else "HEAD"
         moved = completeness.moved_pointers(self.worktree, opened_at, "HEAD")
-        return sorted({*(entry[3:] for entry in status), *moved})
+        changed = {entry[3:] for entry in status}
+        if changed:
+            changed -= case_twins(self.worktree.folder, git.paths("ls-files"))
+        return sorted({*changed, *moved})
 
     def _borrowing(self, *commits: str | None) -> str | None:
         """Return why *commits* must stay local, if they contain the user's unpublished commits."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import selectors
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -35,7 +36,7 @@ class Relay:
 
     def serve(self, listener: socket.socket, handle: Callable[[socket.socket], None]) -> None:
         """Call *handle* for each connection to *listener*, in a thread of its own."""
-        slots = threading.Semaphore(CONNECTIONS_MAX)
+        slots, (alarm, peer) = threading.Semaphore(CONNECTIONS_MAX), socket.socketpair()
 
         def run(connection: socket.socket) -> None:
             try:
@@ -45,9 +46,26 @@ class Relay:
                 slots.release()
 
         def accept() -> None:
-            with suppress(OSError), self.owning(listener):
-                while slots.acquire():
-                    threading.Thread(target=run, args=listener.accept()[:1], daemon=True).start()
+            # Only Linux wakes `accept` when a listener is shut down, so `close` cuts this pair.
+            with (
+                suppress(OSError),
+                listener,
+                peer,
+                self.owning(alarm),
+                selectors.DefaultSelector() as selector,
+            ):
+                listener.setblocking(False)
+                selector.register(listener, selectors.EVENT_READ)
+                selector.register(peer, selectors.EVENT_READ)
+                while slots.acquire() and all(k.fileobj is listener for k, _ in selector.select()):
+                    try:
+                        connection = listener.accept()[0]
+                    except (BlockingIOError, ConnectionAbortedError):
+                        slots.release()
+                        continue
+                    # On macOS it inherits the listener's mode.
+                    connection.setblocking(True)
+                    threading.Thread(target=run, args=(connection,), daemon=True).start()
 
         threading.Thread(target=accept, daemon=True).start()
 
