@@ -38,6 +38,7 @@ from mesh.worker.landing.settings import GitSettings
 from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Driver
 from mesh.worker.runner import Worker
+from mesh.worker.shell import Shell
 
 #: Commands that one worker runs at once. Each has a thread.
 JOBS_MAX: Final = 64
@@ -134,9 +135,7 @@ def work(
     else:
         words = options.with_absolute_script(words)
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
-    shell = click.get_current_context().with_resource(
-        closing(options.shell(connection.stopping, connection.clock))
-    )
+    shell = _open_shell(options, connection)
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
     workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
@@ -153,6 +152,11 @@ def work(
     for job in worker.job_connections(jobs) if role else ():
         job.call("agent_register", {"role": role, "model": model})
     return _run(app, worker, jobs)
+
+
+def _open_shell(options: GitSettings, connection: Connection) -> Shell:
+    shell = options.shell(connection.stopping, connection.clock)
+    return click.get_current_context().with_resource(closing(shell))
 
 
 def _git_settings(options: Mapping[str, Any]) -> GitSettings:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import sys
 import tempfile
@@ -20,6 +21,7 @@ def main() -> int:
     parser.add_argument("--faults", nargs="*", choices=FAULTS, help="draw only these")
     parser.add_argument("--keep", type=Path, help="leave the repositories and homes in this folder")
     arguments = parser.parse_args()
+    gc.freeze()  # The imported modules are most of what a collection would scan.
     broken, first_cpu_s = Counter(), sum(os.times()[:4])
     for seed in range(arguments.seed, arguments.seed + arguments.count):
         began_s = sum(os.times()[:4])

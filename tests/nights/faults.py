@@ -21,7 +21,7 @@ async def _illness(name, night, machine, duration_s):
     for each in machines:
         each.ills[name] += 1
     night.log("FAULT", f"{name} on {' and '.join(each.name for each in machines)}")
-    await trio.sleep(duration_s)
+    await night.while_there_is_work(duration_s)
     for each in machines:
         each.ills[name] -= 1
 
@@ -38,7 +38,7 @@ async def kill(night, machine, duration_s):
     with machine.held_down():
         await _at_a_step(night, machine)
         night.kill(machine)
-        await trio.sleep(duration_s)
+        await night.while_there_is_work(duration_s)
 
 
 async def power_cut(night, machine, duration_s):
@@ -52,26 +52,26 @@ async def power_cut(night, machine, duration_s):
                 (folder / night.random.choice(("index.lock", "HEAD.lock"))).touch()
             for reference in sorted((machine.clone / ".git/refs/heads/mesh").glob("*[!k]")):
                 reference.with_name(f"{reference.name}.lock").touch()
-            await trio.sleep(duration_s)
+            await night.while_there_is_work(duration_s)
             await night.clock.nursery.start(machine.host.run)
 
 
 async def terminate(night, machine, duration_s):
     with machine.held_down():
         await night.terminate(machine)
-        await trio.sleep(duration_s)
+        await night.while_there_is_work(duration_s)
 
 
 async def node_restart(night, machine, duration_s):
     async with machine.power:
         await machine.host.stop(is_abrupt=night.random.random() < 0.5)
-        await trio.sleep(duration_s)
+        await night.while_there_is_work(duration_s)
         await night.clock.nursery.start(machine.host.run)
 
 
 async def partition(night, _, duration_s):
     night.network.partitions += 1
-    await trio.sleep(duration_s)
+    await night.while_there_is_work(duration_s)
     night.network.partitions -= 1
 
 
@@ -86,7 +86,7 @@ async def protection(night, _, duration_s):
     hook = night.origin / "hooks" / "pre-receive"
     hook.write_text('#!/bin/sh\n! grep -q " refs/heads/main$"\n')
     hook.chmod(0o755)
-    await trio.sleep(duration_s)
+    await night.while_there_is_work(duration_s)
     hook.unlink(missing_ok=True)
 
 
@@ -97,7 +97,7 @@ async def push(night, *_):
 async def broken_target(night, _, duration_s):
     name = f"{BREAKS_CHECK}main-{night.clock.now():.0f}"
     await night.people.commit(name, "broken\n")
-    await trio.sleep(duration_s)
+    await night.while_there_is_work(duration_s)
     await night.people.commit(name, None)
 
 
@@ -115,7 +115,7 @@ async def pause(night, machine, duration_s):
     with suppress(MeshError):
         await machine.host.do("pause", node=task)
         night.log("person", f"pauses {task}")
-        await trio.sleep(duration_s)
+        await night.while_there_is_work(duration_s)
         await machine.host.do("resume", node=task)
 
 

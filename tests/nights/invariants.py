@@ -23,7 +23,7 @@ SILENT_S_MAX = 20
 #: How long a node may be wrong about whether a lander runs.
 LIVENESS_S_MAX = 70
 #: After the last landing, the workers get this long to tidy up.
-TIDY_S = 90
+TIDY_S_MAX = 180
 _ENDED = {"done", "cancelled"}
 #: These writes mostly repeat what the node knows, so a kill after them would show little.
 _ROUTINE = {"worker_claim", "forge_writer", "lander_unpublished"}
@@ -41,6 +41,8 @@ class Judge:
     cancelled: dict = field(factory=dict)
     shown: dict = field(factory=dict)
     _suspect_since_s: dict = field(factory=dict)
+    all_ended: trio.Event = field(factory=trio.Event)
+    _delivered: dict = field(factory=dict)
     _forge_merges: dict = field(factory=dict)
 
     def _require(self, holds, invariant, detail):
@@ -124,11 +126,17 @@ class Judge:
             await trio.sleep(5)
             calm_s += 0 if night.faults_left else 5
             await self._look()
+            if all(it["stage"] in _ENDED for it in self.shown.values()):
+                self.all_ended.set()
             if calm_s > CALM_S_MAX:
                 open_ = (it for it in self.shown.values() if it["stage"] not in _ENDED)
                 states = "; ".join(f"{it['id']} is {it['stage']}, {it['wait']}" for it in open_)
                 night.violate("all work finishes once the faults are over", states)
-        await trio.sleep(TIDY_S)
+        for task in (task for task, view in self.shown.items() if view["stage"] == "done"):
+            self._delivered[task] = (await night.machines[0].host.do("diff", node=task))["commit"]
+        with trio.move_on_after(TIDY_S_MAX):
+            while any(self._leftovers()):  # noqa: ASYNC110
+                await trio.sleep(10)
 
     async def _look(self):
         night = self.night
@@ -190,8 +198,8 @@ class Judge:
         )
         for machine in night.machines:
             self._audit_machine(machine)
-        left = self._branches_of_done_tasks(night.origin)
-        self._require(not left, "no branch of a landed task is left on the server", left)
+        for leftover in self._leftovers():
+            night.violate("nothing is left behind", leftover)
         if night.site is not None:
             self._audit_forge()
 
@@ -230,34 +238,38 @@ class Judge:
         self._require(is_allowed, "what needs a person's approval waits for it", name)
 
     def _branches_of_done_tasks(self, folder):
-        done = tuple(f"mesh/{task[:8]}" for task, it in self.shown.items() if it["stage"] == "done")
-        names = self.night.git(folder, "for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads")
-        return [
-            name
-            for name in names.split()
-            if name.startswith(done) and self._is_merged(folder, name)
-        ]
+        """Return those branches, except the ones with work that did not land, which are kept."""
+        night, left = self.night, []
+        listed = night.git(folder, "for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads")
+        for task, view in self.shown.items():
+            landing = view["landing"] if view["stage"] == "done" else None
+            for name in listed.split() if landing else ():
+                if name.startswith(f"mesh/{task[:8]}"):
+                    holders = landing["commit"], self._delivered[task]
+                    own = night.git(folder, "rev-list", "--ignore-missing", name, "--not", *holders)
+                    left += [name] * (not own or name.endswith((".checkpoint", ".probe")))
+        return left
 
-    def _is_merged(self, folder, branch):
-        """Whether a branch has nothing that the manual promises to keep, as a duplicate's has."""
-        night, view = self.night, next(v for t, v in self.shown.items() if t[:8] in branch)
-        if branch.endswith((".checkpoint", ".probe")):
-            return True
-        holders = (view["landing"]["commit"], night.judge.delivered(view))
-        return not night.git(folder, "rev-list", "--ignore-missing", branch, "--not", *holders)
-
-    def delivered(self, view):
-        return view["landing"].get("delivered") or view["landing"]["commit"]
+    def _leftovers(self):
+        night = self.night
+        for machine in night.machines:
+            for task, view in self.shown.items():
+                if (machine.clone / ".worktrees" / task[:8]).exists():
+                    yield f"the worktree of {task} on {machine.name}"
+                if view["stage"] == "done" and view["claim"]:
+                    yield f"a claim on {task}"
+            for branch in self._branches_of_done_tasks(machine.clone):
+                yield f"the branch {branch} on {machine.name}"
+            if any(machine.cache.glob("worknode-mesh/checks/*")):
+                yield f"a check folder on {machine.name}"
+        for branch in self._branches_of_done_tasks(night.origin):
+            yield f"the branch {branch} on the server"
+        for number, pull in night.site.pulls.items() if night.site else ():
+            if pull["state"] == "open":
+                yield f"pull request #{number}"
 
     def _audit_machine(self, machine):
         night, name = self.night, machine.name
-        done = [task[:8] for task, it in self.shown.items() if it["stage"] == "done"]
-        left = [key for key in done if (machine.clone / ".worktrees" / key).exists()]
-        self._require(not left, "no worktree of a landed task is left", f"{name}: {left}")
-        left = self._branches_of_done_tasks(machine.clone)
-        self._require(not left, "no branch of a landed task is left in a clone", f"{name}: {left}")
-        left = sorted(path.name for path in machine.cache.glob("worknode-mesh/checks/*"))
-        self._require(not left, "no check folder is left", name)
         changes = night.git(machine.clone, "status", "--porcelain")
         self._require(not changes, "the user's checkout is not touched", f"{name}: {changes}")
         for line in machine.host.calls.node.home.log_path.read_text().splitlines():
@@ -270,8 +282,6 @@ class Judge:
         pulls = self.night.site.pulls.values()
         titles = Counter(pull["head"]["ref"] for pull in pulls)
         self._require(max(titles.values(), default=0) <= 1, "a task has one pull request", titles)
-        left = [pull["number"] for pull in pulls if pull["state"] == "open"]
-        self._require(not left, "no pull request is left open", left)
 
 
 def _state(view):

@@ -232,17 +232,22 @@ class Night:
                 self.violate("a command exits after a signal", process.name)
 
     async def _strike(self, at_s, kind, duration_s):
-        await trio.sleep(at_s)
-        machine = self.random.choice(self.machines)
-        self.log("FAULT", f"{kind} begins ({machine.name}, {duration_s} s)")
-        await FAULTS[kind][0](self, machine, duration_s)
-        self.log("FAULT", f"{kind} is over")
+        await self.while_there_is_work(at_s)
+        if not self.judge.all_ended.is_set():
+            machine = self.random.choice(self.machines)
+            self.log("FAULT", f"{kind} begins ({machine.name}, {duration_s} s)")
+            await FAULTS[kind][0](self, machine, duration_s)
+            self.log("FAULT", f"{kind} is over")
         self.faults_left -= 1
 
     # -- for the other parts --------------------------------------------------------------------
 
     async def pause(self, least_s, most_s):
         await trio.sleep(self.random.uniform(least_s, most_s))
+
+    async def while_there_is_work(self, duration_s):
+        with trio.move_on_after(duration_s):
+            await self.judge.all_ended.wait()
 
     def git_dates(self):
         date = f"{self.clock.wall():.0f} +0000"

@@ -160,7 +160,8 @@ class Thread:
         return not self.ended.is_set()
 
     def join(self, timeout=None):
-        self.ended.wait(timeout)
+        # Any wait may last longer than asked. Shorter ones here would be most of a night's turns.
+        self.ended.wait(timeout and max(timeout, 1))
 
     def _run(self, target):
         try:

@@ -23,7 +23,7 @@ from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
-#: `WORKED/TASK` is the commit that this clone last recorded on a task.
+#: `WORKED/TASK` is the commit that this clone last recorded on a task, or else started it from.
 WORKED: Final = "refs/mesh/worked"
 _NOTES_CHARACTERS_MAX: Final = 3_000
 #: The outcomes that a machine in trouble cannot be trusted with.

@@ -14,7 +14,7 @@ from mesh.worker import machine
 from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files
 from mesh.worker.git.change import Change
-from mesh.worker.git.checkout import GitCheckout
+from mesh.worker.git.checkout import WORKED, GitCheckout
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
@@ -113,6 +113,10 @@ class GitWorkspace:
         start = plan_start(worktree, self.remote, assignment, starting_point)
         branch = start.branch
         is_reused = worktree.is_usable()
+        if self.remote is not None:
+            # An attempt that ends before its first record must not leave its branch behind.
+            worked = f"{WORKED}/{task['id'][:ID_CHARACTERS]}"
+            self.repository.git.run("update-ref", worked, start.commit, "")
         branch.open(start.commit)
         try:
             unresolved = branch.build(start.additions, start.earlier)

@@ -3,22 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext
 from typing import Final
 
 from attrs import Factory, define, field, frozen
 
-from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import Conflict, MeshError
 from mesh.worker.connection import Connection
-from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.process import GitError
-from mesh.worker.git.remote import VIA_MESH, Remote
-from mesh.worker.git.repository import Busy, Repository
-from mesh.worker.git.trailers import rewritten_deliveries
+from mesh.worker.git.remote import VIA_MESH
+from mesh.worker.git.repository import Repository
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher
 from mesh.worker.landing.role import RoleHolder
+from mesh.worker.landing.sweeper import BranchSweeper
 from mesh.worker.obstacles import LanderFailed, as_mesh_error, with_general_code
 from mesh.worker.protocols import Client
 
@@ -61,7 +59,7 @@ class LandingJob:
     waiting: int = 0
     _queue: list[str] = field(factory=list)
     _stall_deadline_s: float = 0.0
-    _swept: str | None = None
+    _sweeper: BranchSweeper = field(factory=BranchSweeper)
     _publisher: Publisher = field(
         init=False, default=Factory(lambda self: Publisher(self.lander.remote), takes_self=True)
     )
@@ -121,36 +119,10 @@ class LandingJob:
         is_moving = any(delivery["lander"] for delivery in queue)
         if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
-        self._delete_landed_branches(client, self.lander.remote)
+        self._sweeper.step(client, self.lander, waiting)
         may_land = set(waiting) - set(self.lander.obstacles)
         return (
             is_moving
             or self.lander.route.is_expecting
             or (bool(may_land) and now_s < self._stall_deadline_s)
         )
-
-    def _delete_landed_branches(self, client: Client, remote: Remote) -> None:
-        """Delete the local branches of tasks that this clone worked on, once they are merged."""
-        repository, worked = self.repository, self.repository.references(f"{WORKED}/")
-        state = f"{self._queue} {worked} {sorted(self.lander.route.merged_elsewhere)}"
-        if not worked or state == self._swept:
-            return
-        self._swept = state
-        try:
-            tip = remote.fetch(client)
-        except MeshError:
-            return
-        rewritten = rewritten_deliveries(repository, tip) | self.lander.route.merged_elsewhere
-        for reference in repository.references("refs/heads/mesh/"):
-            task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
-            if f"{WORKED}/{task}" in worked:
-                with (
-                    suppress(Busy),
-                    repository.lock(task, wait=False),
-                    repository.lock("worktrees"),
-                ):
-                    has_landed = repository.resolve(reference) in rewritten
-                    has_landed = has_landed or repository.contains(tip, reference)
-                    # `git branch` refuses a branch that is checked out.
-                    if has_landed and repository.git.succeeds("branch", "-D", reference[11:]):
-                        repository.git("update-ref", "-d", f"{WORKED}/{task}")

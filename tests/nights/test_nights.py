@@ -1,0 +1,73 @@
+"""The simulated nights. `make breaks` shows that they catch the landing guarantees' seeded bugs."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+
+import pytest
+from attrs import asdict
+
+from tests.nights.draw import Options
+from tests.nights.faults import FAULTS, draw_faults
+from tests.nights.night import Night, Violation
+from tests.tiers import tiered
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+
+@pytest.mark.parametrize("seed", tiered(range(40), quick=2, full=4))
+def test_all_work_lands_once_checked_and_without_wrong_blame(seed, tmp_path):
+    night = Night(seed, tmp_path).run()
+    assert {view["stage"] for view in night.judge.shown.values()} <= {"done", "cancelled"}
+
+
+@pytest.mark.slow(shares=3)
+def test_new_nights(campaign, tmp_path):
+    for seed in campaign():
+        (tmp_path / str(seed)).mkdir()
+        assert Night(seed, tmp_path / str(seed)).run().faults_left == 0
+
+
+def test_the_seeds_draw_every_option_and_fault():
+    values, kinds = {}, set()
+    for seed in range(300):
+        options = Options.draw(random := Random(seed))
+        kinds |= {kind for _, kind, _ in draw_faults(random, options)}
+        for name, value in asdict(options).items():
+            values.setdefault(name, set()).add(value)
+    assert kinds == set(FAULTS)
+    assert all(len(drawn) > 1 for drawn in values.values())
+
+
+@pytest.mark.parametrize("seed", tiered(range(6), quick=0, full=1))
+def test_a_night_replays_exactly_in_another_process(seed):
+    def trace(hash_seed):
+        printed = subprocess.run(
+            [sys.executable, "-m", "tests.nights", str(seed)],
+            cwd=Path(__file__).parents[2],
+            env={**os.environ, "PYTHONHASHSEED": hash_seed},
+            capture_output=True,
+            text=True,
+            check=True,
+        )
+        # The last two lines have the CPU time.
+        return printed.stdout.splitlines()[:-2]
+
+    first = trace("1")
+    assert len(first) > 50
+    assert trace("2") == first
+
+
+def test_a_broken_invariant_is_named_before_the_trace(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.nights.programs.Agent._has_flaw", lambda *_: True)
+    monkeypatch.setattr(
+        "tests.nights.programs.Agent._answer", lambda agent, *_: agent.at_fault.clear()
+    )
+    with pytest.raises(
+        Violation, match=r"(?s)^only a task's own fault.*agent starts t\d.*Repeat it"
+    ):
+        Night(0, tmp_path, [], route="push", agent=None).run()
