@@ -18,6 +18,7 @@ from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.worker.git import leftovers
+from mesh.worker.git.filters import uses_lfs
 from mesh.worker.git.pre_push import PrePush
 from mesh.worker.git.process import MECHANICAL, is_commit_id
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, ChangeRefused, NoLander
@@ -205,7 +206,7 @@ class BundleRemote:
         self._delete(client, earlier - {self._attach(client, task, commit, base, meta=meta)})
 
     def _require_no_lfs(self, tip: str, commit: str) -> None:
-        if uses_lfs(self.repository, commit) and not uses_lfs(self.repository, tip):
+        if uses_lfs(self.repository.git, commit) and not uses_lfs(self.repository.git, tip):
             raise ChangeRefused(
                 "the task's commits use Git LFS, whose files cannot travel with --via mesh",
                 hint="commit the files themselves, and remove `filter=lfs` from .gitattributes",
@@ -292,12 +293,6 @@ class BundleRemote:
                 self.repository, lambda: self.repository.git.run(*arguments)
             )
         return not fetched.code and self.repository.has(commit)
-
-
-def uses_lfs(repository: Repository, commit: str) -> bool:
-    """Whether *commit* stores any path in Git LFS. Bundles hold only the pointers."""
-    search = ("grep", "-qE", "^[^#]*[[:space:]]filter=lfs", commit)
-    return repository.git.succeeds(*search, "--", ":(glob)**/.gitattributes")
 
 
 def _reference(commit: str) -> str:

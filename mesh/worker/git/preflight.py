@@ -7,7 +7,8 @@ from typing import Final
 
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.connection import Connection
-from mesh.worker.git.bundles import BundleRemote, uses_lfs
+from mesh.worker.git.bundles import BundleRemote
+from mesh.worker.git.filters import uses_lfs
 from mesh.worker.git.remote import NoLander, Remote
 from mesh.worker.git.repository import Repository, SigningFailed
 from mesh.worker.git.server import ServerRemote
@@ -118,7 +119,7 @@ def _signing_error(repository: Repository) -> Precondition | None:
 
 
 def _require_no_lfs(repository: Repository, commit: str) -> None:
-    if uses_lfs(repository, commit):
+    if uses_lfs(repository.git, commit):
         raise Precondition(
             f"the repository {repository.top} uses Git LFS, whose files cannot travel with "
             "--via mesh",

@@ -16,6 +16,8 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core import reflog
+from mesh.worker.confinement import is_confined
+from mesh.worker.git import filters
 from mesh.worker.git.process import MECHANICAL, NETWORK_S_MAX, Git, GitError, Result, valid_unicode
 from mesh.worker.git.repository import Repository
 
@@ -68,10 +70,26 @@ class Worktree:
         """
         settings = ("-c", "core.sparseCheckout=false", "-c", "core.logAllRefUpdates=true")
         head = ("--detach",) if branch is None else ("-B", branch)
+        git, is_lfs = self.repository.git, False
+        # The checkout runs the filters, so then it is a step of its own, which is confined.
+        is_filtered = is_confined() and (
+            (is_lfs := filters.uses_lfs(git, commit)) or bool(filters.scripts(git, is_for_new=True))
+        )
+        options = ("--quiet", *head, *(("--no-checkout", "--lock") if is_filtered else ()))
         # Git fails if it reads the list of worktrees while another one is half created.
         with self.repository.lock("worktrees"):
-            arguments = ("worktree", "add", "--quiet", *head, "--", str(self.folder), commit)
-            self.repository.git(*MECHANICAL, *settings, *arguments)
+            git(*MECHANICAL, *settings, "worktree", "add", *options, "--", str(self.folder), commit)
+        if not is_filtered:
+            return
+        try:
+            if is_lfs:
+                filters.fetch_lfs(git, commit)
+            self.git(*MECHANICAL, *settings, "reset", "--quiet", "--hard")
+        except BaseException:
+            self.remove()
+            raise
+        with self.repository.lock("worktrees"):
+            git("worktree", "unlock", "--", str(self.folder))
 
     def switch(self, commit: str, branch: str | None = None) -> None:
         """Check out *commit* like `add`, ending any merge and discarding uncommitted changes."""

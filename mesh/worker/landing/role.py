@@ -9,6 +9,8 @@ from typing import Final
 from attrs import define, evolve
 
 from mesh.core.errors import Conflict, MeshError, NotFound
+from mesh.worker.confinement import is_confined
+from mesh.worker.git import filters
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.process import MECHANICAL
@@ -145,6 +147,11 @@ class RoleHolder:
             repository.git(*MECHANICAL, "update-ref", reference, tip, local or "")
             return None
         git = evolve(repository.git.inside(checkout), worktree=None)
+        if is_confined() and (scripts := filters.scripts(git)):
+            return (
+                f"{checkout} was left alone, since git would run {scripts[0]} unconfined on what "
+                f"tasks wrote; to update it: git merge --ff-only mesh/{branch}"
+            )
         update = (
             "merge",
             "--quiet",

@@ -15,6 +15,8 @@ from attrs import define, evolve, field, frozen
 from mesh.core.errors import Precondition
 from mesh.storage.home import Home
 from mesh.worker.confinement import Cell, Confinement, Seat
+from mesh.worker.git import filters
+from mesh.worker.git.process import Git
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.policy import Policy
@@ -28,8 +30,8 @@ INSIDE: Final = "MESH_CONFINED"
 _PLUMBING: Final = frozenset(
     {
         *("cat-file", "commit-tree", "config", "diff-tree", "for-each-ref", "check-attr"),
-        *("ls-files", "ls-tree", "merge-base", "rev-list", "rev-parse", "sparse-checkout"),
-        *("symbolic-ref", "update-ref", "var", "worktree", "write-tree", "log"),
+        *("ls-files", "ls-tree", "merge-base", "rev-list", "rev-parse"),
+        *("symbolic-ref", "update-ref", "var", "worktree", "log"),
         *("clone", "fetch", "lfs", "ls-remote", "push"),
     }
 )
@@ -124,10 +126,10 @@ class Sandbox(Confinement, ABC):
         self, folder: Path, arguments: Sequence[str], *, is_nested: bool = False
     ) -> AbstractContextManager[Cell]:
         # In a damaged worktree git fails by itself, and must not see an enclosing repository.
-        if (_is_plumbing(folder, arguments) and not is_nested) or not os.path.lexists(
-            folder / ".git"
+        if not os.path.lexists(folder / ".git") or (
+            not is_nested and _is_plumbing(folder, arguments)
         ):
-            return nullcontext(Cell())
+            return nullcontext(_Plumbing())
         return self._cell(folder, None, arguments)
 
     @contextmanager
@@ -161,8 +163,20 @@ class Sandbox(Confinement, ABC):
         return {**self.policy.environment(full, is_agent=room.seat is not None), INSIDE: "1"}
 
 
+class _Plumbing(Cell):
+    """Runs git unconfined, without the monitor that any reading of the index would start."""
+
+    def command(
+        self, argv: Sequence[str], environment: Mapping[str, str]
+    ) -> tuple[Sequence[str], Mapping[str, str]]:
+        return (argv[0], "-c", "core.fsmonitor=", *argv[1:]), environment
+
+
 def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
     name = subcommand(arguments)
+    if name == "write-tree":
+        # It saves the index, for which git filters the files that are as new as the index.
+        return not filters.scripts(Git(folder))
     if tuple(arguments) == ("rebase", "--quit") and (layout := Layout.of(folder)):
         # Every attempt ends with this, and a cell costs ten times as much as git does.
         return not any(layout.directory.glob("rebase-*"))
