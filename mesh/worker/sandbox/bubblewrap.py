@@ -23,6 +23,7 @@ from mesh.worker.sandbox import mounts
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.remedies import remedy
 from mesh.worker.sandbox.sandbox import Room, Sandbox, subcommand
 from mesh.worker.sandbox.visibility import Surroundings, java_options, proxy_variables
 
@@ -89,12 +90,7 @@ class Bubblewrap(Sandbox):
         return super().git_cell(folder, arguments, is_nested=is_nested)
 
     def failure(self, output: str) -> Precondition:
-        return Precondition(
-            f"the sandbox cannot start: {output}",
-            hint="bubblewrap needs user namespaces. On Ubuntu 24.04 and later, load the AppArmor "
-            "profile bwrap-userns-restrict from the package apparmor-profiles; in a container, "
-            "allow them or use --wrap COMMAND",
-        )
+        return Precondition(f"the sandbox cannot start: {output}", hint=remedy(output))
 
     def describe(self, room: Room) -> dict[str, list[str]]:
         shown = [mount for mount in self._mounts(room) if mount.source is None]
