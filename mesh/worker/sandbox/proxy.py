@@ -69,6 +69,7 @@ class Proxy:
         try:
             server = self._connect(request)
         except PermissionError as error:
+            self._note(str(error))
             _respond(client, "403 Forbidden", str(error))
             return
         except (OSError, ValueError) as error:
@@ -102,9 +103,12 @@ class Proxy:
 
     def _require_allowed(self, target: Host, addresses: Sequence[str] = ()) -> None:
         if (reason := refusal(self.rules, target, addresses)) is not None:
-            if reason not in self.refusals and len(self.refusals) < REFUSALS_MAX:
-                self.refusals.append(reason)
+            self._note(reason)
             raise PermissionError(reason)
+
+    def _note(self, reason: str) -> None:
+        if reason not in self.refusals and len(self.refusals) < REFUSALS_MAX:
+            self.refusals.append(reason)
 
 
 def _open(name: str, port: int | None, head: bytes) -> socket.socket:
@@ -119,10 +123,18 @@ def _through_outer_proxy(request: Request) -> socket.socket | None:
     """Connect through the proxy in the worker's own environment, if one applies."""
     from urllib.request import getproxies, proxy_bypass  # noqa: PLC0415 - 20 ms to import
 
-    target, url = request.target, getproxies().get("http" if request.head else "https")
+    target, proxies = request.target, getproxies()
+    # ALL_PROXY often names a SOCKS server for a few programs, on a network that needs none.
+    general = proxies["all"] if proxies.get("all", "").startswith("http") else None
+    url = proxies.get("http" if request.head else "https", general)
     if url is None or target.is_local or proxy_bypass(str(target)):
         return None
     outer = urlsplit(url if "//" in url else f"//{url}")
+    if outer.scheme not in {"", "http"}:
+        raise PermissionError(
+            f"the sandbox cannot use the worker's {outer.scheme}:// proxy {outer.hostname}; set "
+            "http_proxy and https_proxy to an http:// proxy"
+        )
     head = request.head.replace(b" /", f" http://{target}/".encode(), 1)
     head = head or f"CONNECT {target} HTTP/1.1\r\nHost: {target}".encode()
     if outer.username:

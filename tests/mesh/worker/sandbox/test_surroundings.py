@@ -183,3 +183,15 @@ def test_a_temporary_folder_that_the_system_has_deleted_is_made_again(site):
     user = run(shell, "id -un", worktree)
     shutil.rmtree(confinement.current()._files)
     assert run(shell, "id -un", worktree) == user
+
+
+def test_all_proxy_applies_and_a_kind_of_proxy_that_cannot_is_named(site, monkeypatch):
+    outer = site.serve(site.folder, "127.0.0.1")
+    site.sh("git config mesh.allowHost shop.example")
+    shell, script = site.confine(), f"{FETCH} http://shop.example/page"
+    monkeypatch.setenv("ALL_PROXY", f"http://{outer.host}")
+    shell.run(script, site.clone)
+    assert outer.requests[0] == "http://shop.example:80/page"
+    monkeypatch.setenv("http_proxy", f"https://ana:secret@{outer.host}")
+    output = shell.run(script, site.clone).output
+    assert "cannot use the worker's https:// proxy" in output and "secret" not in output
