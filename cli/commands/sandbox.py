@@ -26,6 +26,7 @@ from mesh.worker.process import REDIRECTING
 from mesh.worker.sandbox.logins import LOGINS
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox
+from mesh.worker.sandbox.versions import differences
 
 _POLL_S: Final = 0.2
 
@@ -66,6 +67,8 @@ def sandbox(
         return 0
     inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
     with confining(opened, folder), opened.cell(folder, seat) as cell:
+        for line in differences(folder):
+            app.note(line)
         code = _run(*cell.command(words, inherited), marker=seat.session)
         for line in cell.refusals():
             app.note(line)

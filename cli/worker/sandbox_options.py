@@ -129,6 +129,10 @@ class SandboxOptions:
         if self.is_on:
             _require_confining_node(connection)
             context.with_resource(self.enforce(connection.home, agent, words))
+            from mesh.worker.sandbox.versions import differences  # noqa: PLC0415
+
+            for warning in differences(Path.cwd()):
+                connection.note(warning)
         elif agent and context.get_parameter_source("sandbox") is ParameterSource.DEFAULT:
             connection.note(
                 "the agent runs unconfined, with your files, credentials and this node's key; add "

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -77,7 +77,7 @@ class Installations:
     _folders: set[Path] = field(factory=set)
 
     def collect(self) -> None:
-        """Add this program, the table's places, the programs on PATH, and the certificates."""
+        """Add this program, the table's places, and the programs on PATH."""
         for name in _PACKAGES:
             self.show(Path(__file__).parents[3] / name)
         for place in (place for row in TOOLCHAINS for place in row.places):
@@ -90,9 +90,6 @@ class Installations:
             if entry.startswith("/"):
                 with suppress(OSError):
                     self._search_folder(Path(entry))
-        for entry in (e for name in CERTIFICATES for e in os.environ.get(name, "").split(":")):
-            if entry.startswith("/"):
-                self._certificates(Path(entry))
 
     def show(self, path: Path) -> None:
         """Show *path*, unless it is a hidden folder itself, or a command may have chosen it."""
@@ -102,16 +99,19 @@ class Installations:
             self.shown.add(real)
             self.links |= links
 
+    def show_certificates(self, variables: Mapping[str, str]) -> None:
+        """Show the certificates that *variables* name, also behind the links in a folder."""
+        entries = (entry for name in CERTIFICATES for entry in variables.get(name, "").split(":"))
+        for path in (Path(entry) for entry in entries if entry.startswith("/")):
+            self.show(path)
+            with suppress(OSError):
+                for link in () if is_system(path) else filter(Path.is_symlink, path.iterdir()):
+                    if link.is_file():
+                        self.show(link)
+
     def _is_planted(self, links: Iterable[Path]) -> bool:
         """Whether one of *links* is in a checkout, where a task may have put it."""
         return any(is_below(link, self.checkouts) for link in links)
-
-    def _certificates(self, path: Path) -> None:
-        self.show(path)
-        with suppress(OSError):
-            for link in filter(Path.is_file, filter(Path.is_symlink, path.iterdir())):
-                if not is_system(path):
-                    self.show(link)
 
     def _search_folder(self, entry: Path) -> None:
         folder, links = follow(entry)

@@ -32,10 +32,11 @@ from pip._internal.commands import create_command
 from pip._internal.models.index import PyPI
 options = create_command("install").parse_args([])[0]
 print(json.dumps([PyPI.simple_url, PyPI.file_storage_domain, options.index_url,
-    options.extra_index_urls, options.trusted_hosts]))
+    options.extra_index_urls, options.trusted_hosts, options.cert]))
 """
 #: A login before the host, and a token in the path as conda has it.
 _LOGIN: Final = re.compile(r"(?<=://)[^/\s]*@|(?<=/)t/[^/\s]+/")
+_NPM_SETTING: Final = re.compile(r'(?m)^\s*(@[\w.-]+:registry|cafile)\s*=\s*"?([^\s"]+)')
 #: What a package manager's missing, broken or unexpected answer raises.
 _UNANSWERED: Final = (OSError, subprocess.SubprocessError, ValueError, LookupError, SyntaxError)
 
@@ -83,12 +84,13 @@ def _pypi() -> Registry:
     own = [public(url) for url in named if url][:1]
     if own and not answer:
         return Registry((*own,), {"UV_DEFAULT_INDEX": own[0], "PIP_INDEX_URL": own[0]})
-    default, files, index, extra, trusted = json.loads(answer)
+    default, files, index, extra, trusted, certificate = json.loads(answer)
     index, extra = public(index), list(map(public, extra))
     variables = {
         "PIP_INDEX_URL": "" if index == default else index,
         "PIP_EXTRA_INDEX_URL": " ".join(extra),
         "PIP_TRUSTED_HOST": " ".join(trusted),
+        "PIP_CERT": certificate,
         "UV_DEFAULT_INDEX": "".join(own),
     }
     # uv and Poetry do not read pip's settings, and lock files name the default index.
@@ -98,12 +100,14 @@ def _pypi() -> Registry:
 
 def _npm() -> Registry:
     url = public(_ask("npm" if which("npm") else "pnpm", "config", "get", "registry"))
-    scopes, file = {}, Place("~/.npmrc", "NPM_CONFIG_USERCONFIG").path()
-    if file.is_file():
-        lines = re.findall(r"(?m)^\s*(@[\w.-]+:registry)\s*=\s*\"?([^\s\"]+)", file.read_text())
-        scopes = {key: public(value) for key, value in lines}
+    file = Place("~/.npmrc", "NPM_CONFIG_USERCONFIG").path()
+    own = dict(_NPM_SETTING.findall(file.read_text())) if file.is_file() else {}
     names = ("npm_config_registry", "pnpm_config_registry")
     variables = dict.fromkeys(names, url) | {"COREPACK_NPM_REGISTRY": url.rstrip("/")}
+    if certificate := own.pop("cafile", None):
+        names = ("npm_config_cafile", "pnpm_config_cafile")
+        variables |= dict.fromkeys(names, os.path.expanduser(certificate))  # noqa: PTH111
+    scopes = {key: public(value) for key, value in own.items()}
     text = "".join(f"{key}={value}\n" for key, value in scopes.items())
     return Registry((url, *scopes.values()), variables, {".npmrc": text} if text else {})
 

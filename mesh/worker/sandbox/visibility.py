@@ -77,6 +77,8 @@ class Surroundings:
         """Look at this machine, whose node has its home at *node*."""
         found = Installations(_homes(), tuple(_checkouts(top)))
         found.collect()
+        for variables in (os.environ, *(registry.variables for registry in policy.registries)):
+            found.show_certificates(variables)
         found.private.update(_private(Path("/etc").resolve()))
         chosen = [name for row in TOOLCHAINS for name in row.version_files.split()]
         for file in (folder / name for folder in (top, *top.parents) for name in chosen):
