@@ -70,13 +70,22 @@ def show(item: dict[str, Any]) -> str:
         f"  children  {item.get('subitems', item['children'])}",
     ]
     lines += _task_state(item) + _wait(item) + outcome_lines(item)
-    lines += history_lines(item) + _file_lines(item)
+    lines += _summary(item) + history_lines(item) + _file_lines(item)
     for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _readable(name, value))
     for name, level in item.get("levels", {}).items():
         lines.append(f"  {one_line(name)} is {describe_level(level)}")
+    for entry in item.get("work_log", ()):
+        runs = f" (run {', '.join(map(str, entry['runs']))})" if entry["runs"] else ""
+        lines += _field(entry["kind"], f"by {entry['by']} at {entry['at']}{runs}\n{entry['text']}")
     return "\n".join(lines)
+
+
+def _summary(task: dict[str, Any]) -> list[str]:
+    """Render a summary that says more than the last result, because the work was repaired."""
+    is_repaired = len(task.get("attempts", ())) > 1 and "\n\nThen: " in (task.get("summary") or "")
+    return _field("summary", task["summary"]) if is_repaired else []
 
 
 def _file_lines(item: dict[str, Any]) -> list[str]:

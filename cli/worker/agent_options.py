@@ -164,7 +164,9 @@ class AgentOptions:
         if self.agent is None:
             return tasks
         if checks:
-            return ReviewWorkspace(Path.cwd(), {**tasks.task_filter, "checks": True}, stopping)
+            wanted = {**tasks.task_filter, "checks": True}
+            setup = tasks.setup if isinstance(tasks, GitWorkspace) else None
+            return ReviewWorkspace(Path.cwd(), wanted, stopping, setup)
         remote = tasks.remote if isinstance(tasks, GitWorkspace) else None
         return PlanningWorkspace(tasks, Path.cwd(), remote)
 
@@ -190,10 +192,11 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
     wanted = {name: value for name, value in task_filter.items() if value is not None}
     wanted |= driver.task_filter
     is_reviewer = wanted.get("checks")
+    trust = {"trust": wanted["trust"]} if "trust" in wanted else {}
     with suppress(HomeMissing):
         # A review's prompt needs the delivered commit, and the results of the other gates.
         for task in () if is_reviewer else app.call("ready", {**wanted, "limit": 1}):
-            brief = app.call("brief", {"node": task["id"]})
+            brief = app.call("brief", {"node": task["id"], **trust})
             is_goal = brief.get("planning") is not None
             prompt = (
                 planning_prompt(task, brief) if is_goal else render(driver.template, task, brief)

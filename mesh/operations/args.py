@@ -130,6 +130,7 @@ class BreakdownCheckArgs(TypedDict):
 
 class BriefArgs(TypedDict):
     node: str
+    trust: tuple[str, ...]
 
 
 class BudgetRemoveArgs(TypedDict):
@@ -1053,6 +1054,7 @@ class SearchArgs(TypedDict):
 
 class ShowArgs(TypedDict):
     node: str
+    work_log: bool
 
 
 class SpawnArgs(TypedDict):
@@ -1353,6 +1355,13 @@ class WorkerFinishArgs(TypedDict):
     calls: tuple[tuple[str, Any], ...]
     next: tuple[tuple[str, Any], ...]
     begin: tuple[tuple[str, Any], ...]
+
+
+class WorkerNoteArgs(TypedDict):
+    node: str
+    attempt: int
+    kind: Literal["summary", "message", "check"]
+    text: str
 
 
 class WorkerRecallArgs(TypedDict):

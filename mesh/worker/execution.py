@@ -34,6 +34,7 @@ from mesh.worker.protocols import (
     Checkout,
     Command,
     Driver,
+    Message,
     Outcome,
     Report,
     Run,
@@ -123,6 +124,9 @@ class Execution:
         self._check_claim(finished=True)
         self._take_events()
         report = self._masked(self._with_refusals(self._attempt.report()))
+        if report.outcome is Outcome.DONE:
+            # The work may yet be refused, and the next attempt then builds on it.
+            report = evolve(report, message=Message(report.text, is_summary=True))
         if checkout is None:
             return report
         if report.outcome is Outcome.TASK_FAILED and machine.ran_out_of_space(
@@ -142,7 +146,10 @@ class Execution:
         return self._attempt.was_cut_short
 
     def _masked(self, report: Report) -> Report:
-        return evolve(report, text=self._masker.mask(report.text))
+        message, mask = report.message, self._masker.mask
+        if message is not None and not message.is_summary:
+            message = evolve(message, text=mask(message.text))
+        return evolve(report, text=mask(report.text), message=message)
 
     def _with_refusals(self, report: Report) -> Report:
         """Add the hosts that the sandbox has refused last to the reason for a failure."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve
 
@@ -18,6 +18,15 @@ from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
 if TYPE_CHECKING:
     from mesh.features.tasks.worker_queue import WorkerClaim
+
+#: As `worker_note` allows, at four bytes each.
+NOTE_CHARACTERS_MAX: Final = 8_000
+
+
+def note_call(assignment: Assignment, kind: str, text: str) -> Call:
+    """Return the call that adds a text of this attempt to its task's work log."""
+    attempt = {"node": assignment.task["id"], "attempt": assignment.attempt}
+    return Call("worker_note", {**attempt, "kind": kind, "text": text[:NOTE_CHARACTERS_MAX]})
 
 
 @define(eq=False)
@@ -46,6 +55,7 @@ class OutcomeSender:
 
         If not, it stays saved on disk, and the node submits it later.
         """
+        self.report = evolve(self.report, records=(*self.report.records, *self._notes()))
         try:
             self.connection.retry(self._try, until=self._may_give_up)
         except MeshError:
@@ -73,6 +83,15 @@ class OutcomeSender:
     def _final(self) -> Call | None:
         task, folder = self.assignment.task["id"], str(self.folder)
         return final_call(task, self.report, folder=folder, has_run=self.has_run)
+
+    def _notes(self) -> tuple[Call, ...]:
+        """Return the call that keeps the run's final message, unless its outcome has all of it."""
+        report, message = self.report, self.report.message
+        is_open = report.outcome in {Outcome.TASK_FAILED, Outcome.NEEDS_ANSWER}
+        if message is None or not is_open or message.text.strip() in {"", report.text}:
+            return ()
+        kind = "summary" if message.is_summary else "message"
+        return (note_call(self.assignment, kind, message.text),)
 
     def _as_sent(self, call: Call) -> tuple[str, dict[str, Any]]:
         return call.operation, self.connection.request_arguments(call.operation, call.arguments)
@@ -106,6 +125,8 @@ class OutcomeSender:
             # The next attempt should learn why this result was not accepted.
             outcome = Outcome.LOST if refusal.code == Conflict.code else Outcome.TASK_FAILED
             self.report = evolve(self.report, outcome=outcome, text=refusal.message)
+            for note in self._notes():
+                self._send(note)
 
     def _send_at_once(self) -> bool:
         """

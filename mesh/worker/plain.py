@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
-from mesh.core.errors import MeshError, NotFound
+from mesh.core.errors import MeshError, NotFound, UsageError
 from mesh.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
 
 #: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
@@ -103,19 +103,22 @@ class PlainRun:
         return Report(Outcome.TASK_FAILED, reason)
 
 
-def brief_of(assignment: Assignment) -> Mapping[str, Any]:
+def brief_of(assignment: Assignment, task: str | None = None) -> Mapping[str, Any]:
     """
-    Fetch a task's history, parents and dependencies from the local node.
+    Fetch the history, parents and dependencies of a *task*, by default the assigned one.
 
-    The result is empty if that node still runs release 0.1.0, which lacks the `brief` operation.
+    The result is empty if the node still runs release 0.1.0, which lacks the `brief` operation.
     """
+    client, arguments = assignment.client, {"node": task or assignment.task["id"]}
     try:
-        brief: Mapping[str, Any] = assignment.client.call("brief", {"node": assignment.task["id"]})
+        return client.call("brief", {**arguments, "trust": list(assignment.trust) or None})
     except MeshError as error:
+        if error.code == UsageError.code and assignment.trust:
+            # A node of 0.3.0 cannot tell which of its memory is trusted.
+            return {**client.call("brief", arguments), "decisions": [], "fixes": []}
         if error.code != NotFound.code:
             raise
         return {}
-    return brief
 
 
 @frozen

@@ -88,6 +88,14 @@ def as_pairs(arguments: Mapping[str, Any]) -> list[list[Any]]:
 
 
 @frozen
+class Message:
+    """A run's whole final message. It *is_summary* if the run said that the task was done."""
+
+    text: str
+    is_summary: bool
+
+
+@frozen
 class Report:
     """
     The outcome of one attempt at a task, with everything to send to the node about it.
@@ -102,6 +110,7 @@ class Report:
             They are saved to disk with the result and may be sent twice, so they must be
             idempotent. One that the node refuses is reported and dropped.
         remark: What the worker prints after a task that is done. It is not masked.
+        message: Goes into the work log if the task is not done. It is masked like *text*.
     """
 
     outcome: Outcome
@@ -113,6 +122,7 @@ class Report:
     done_arguments: Mapping[str, Any] = field(factory=dict)
     records: tuple[Call, ...] = ()
     remark: str = ""
+    message: Message | None = None
 
 
 class Abort(Exception):
@@ -160,13 +170,15 @@ class Assignment:
     """
     A task that a worker has claimed, with its attempt number and a connection to the node.
 
-    *start* is the answer of `change_begin`, if the node performed that with the claim.
+    *start* is the answer of `change_begin`, if the node performed that with the claim. *trust* has
+    the names of `--trust`.
     """
 
     task: WorkView
     attempt: int
     client: Client
     start: StartingPoint | None = None
+    trust: tuple[str, ...] = ()
 
 
 @frozen

@@ -223,7 +223,8 @@ class Worker:
                 is_new = held["token"] != last_token
                 may_start = is_new and self.breaker.admits(job.session, self._clock.wall())
                 self._busy.add(job.session)
-            assignment = Assignment(task, held["attempt"], job, claim.get("start"))
+            trust = tuple(self.task_filter.get("trust") or ())
+            assignment = Assignment(task, held["attempt"], job, claim.get("start"), trust)
             try:
                 if may_start and not self._is_stopping():
                     next_claim = self._attempt(job, assignment, claim)

@@ -30,6 +30,8 @@ from mesh.worknode.text import Json, to_json
 #: The logs of a task's usage reports, and of the deliveries that landers returned.
 USAGE: Final = "_usage"
 RETURNS: Final = "_returns"
+#: A log of what each attempt has reported, in the work namespace.
+ATTEMPT_NOTES: Final = "_attempt_notes"
 #: When an operation happened: its entry's timestamp, and its index in that entry.
 _Place = tuple[int, int]
 

@@ -3,26 +3,32 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
-from capability.ids import WorknodeId
+from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
+from mesh.features.agents.attempt_notes import cut, notes_of, summary_of
 from mesh.features.agents.claim_views import current_delivery, result_summary
+from mesh.features.coding_agents.goal_context import GoalContext, goal_context
 from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, remembered_view
 from mesh.features.memory.index import knowledge_index
+from mesh.features.policy.authorship import gate_texts
+from mesh.features.policy.gates import NamedGate, gates_of
 from mesh.features.policy.plans import plans_over
 from mesh.features.tasks.breakdown import Planning, planning_of
 from mesh.features.tasks.results import BODY
+from mesh.features.tasks.trust import Trust
 from mesh.features.tree.task_history import TaskHistory, history_of
+from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import RESULT
 from mesh.worknode.folders import folder_named
-from mesh.worknode.gates import lineage
+from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -52,13 +58,15 @@ class Parent(WorknodeRef):
 
     kind: str
     description: str | None
+    acceptance_criteria: str | None
 
 
 class Prerequisite(WorknodeRef):
-    """A dependency or subtask of the task, and its result."""
+    """A dependency or subtask of the task, its last result, and the summary of all its work."""
 
     status: str | None
     result: str | None
+    summary: str | None
     branch: str | None
 
 
@@ -71,6 +79,8 @@ class Brief(TaskHistory):
         file_rules: What the plans above it allow, in sentences.
         delivered: The result of its delivery.
         planning: Set if it is a goal.
+        goal: Set if it is below a goal.
+        gates: Those that its work must pass.
     """
 
     parents: list[Parent]
@@ -80,20 +90,34 @@ class Brief(TaskHistory):
     file_rules: list[str]
     delivered: str | None
     planning: Planning | None
+    work_log: list[LogEntry]
+    goal: GoalContext | None
+    gates: list[NamedGate]
 
 
 async def brief(context: Context, args: BriefArgs) -> Brief:
-    """Return the history, the parents and the prerequisites of a task."""
-    task_id = resolve(context.node.replica, args["node"])
+    """
+    Return the history, the parents and the prerequisites of a task.
+
+    With `trust`, what the trust rule does not judge before a claim is left out unless trusted.
+    """
+    task_id, trust = resolve(context.node.replica, args["node"]), tuple(args["trust"])
+    trusts = Trust.signers(context, trust)
+    entries = await work_log(context, task_id, trusts)
+    goal = await goal_context(context, task_id, trust)
     history = await history_of(context, task_id)
-    decisions = await _decisions_for(context, task_id)
-    fixes = await _fixes_for(context, _errors(context.node.replica, task_id, history))
+    decisions = await _decisions_for(context, task_id, trust)
+    fixes = await _fixes_for(context, _errors(context.node.replica, task_id, history), trust)
     replica, backlog = context.node.replica, context.node.tasks
     store = replica.store
     parents = (ancestor for ancestor in ancestors_of(store, task_id) if ancestor != store.root)
-    subtasks = (child for child in store.siblings(task_id) if kind_of(store, child) in CLAIMABLE)
+    subtasks = (
+        child
+        for child in store.siblings(task_id)
+        if kind_of(store, child) in CLAIMABLE and not checked_task(store, child)
+    )
     needs = [*filter(store.exists, sorted(backlog.needs(task_id))), *subtasks]
-    views = context.views()
+    views, accepts = context.views(), Trust.filter(context, trust)
     return {
         **history,
         "decisions": decisions,
@@ -101,11 +125,19 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         "file_rules": list(_file_rules(context, task_id)),
         "delivered": _delivered(replica, task_id),
         "planning": planning_of(context, task_id),
+        "work_log": entries,
+        "goal": goal,
+        "gates": [
+            {"name": gate.name, **gate.rules}
+            for gate in gates_of(context, task_id)
+            if all(trusts(text.signer) for text in gate_texts(replica, gate.defined_on))
+        ],
         "parents": [
             {
                 **reference(replica, ancestor),
                 "kind": kind_of(store, ancestor),
                 "description": _text(replica, ancestor, "description"),
+                "acceptance_criteria": _criteria(replica, ancestor, accepts),
             }
             for ancestor in islice(filter(context.can_see, parents), PARENTS_MAX)
         ],
@@ -114,11 +146,24 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
                 **reference(replica, other),
                 "status": views.brief(other)["status"],
                 "result": _result(replica, other),
+                "summary": _summary(replica, other, trusts),
                 "branch": _text(replica, other, "branch"),
             }
             for other in islice(filter(context.can_see, dict.fromkeys(needs)), PREREQUISITES_MAX)
         ],
     }
+
+
+def _criteria(
+    replica: Replica, item: WorknodeId, accepts: Callable[[WorknodeId], bool]
+) -> str | None:
+    criteria = _text(replica, item, "acceptance_criteria")
+    return criteria if criteria and accepts(item) else None
+
+
+def _summary(replica: Replica, task: WorknodeId, trusts: Callable[[NodeKey], bool]) -> str | None:
+    is_trusted = all(trusts(note.signer) for note in notes_of(replica, task))
+    return summary_of(replica, task) if is_trusted else None
 
 
 def _errors(replica: Replica, task_id: WorknodeId, history: TaskHistory) -> list[str]:
@@ -162,19 +207,19 @@ def _result(replica: Replica, other: WorknodeId) -> str | None:
 
 def _text(replica: Replica, worknode_id: WorknodeId, name: str) -> str | None:
     text = read_fields(replica, worknode_id).register(NS_PLAIN, name)
-    if not isinstance(text, str):
-        return None
-    return text if len(text) <= TEXT_CHARACTERS_MAX else text[:TEXT_CHARACTERS_MAX] + "…"
+    return cut(text, TEXT_CHARACTERS_MAX) if isinstance(text, str) else None
 
 
-async def _decisions_for(context: Context, task: WorknodeId) -> list[RememberedView]:
+async def _decisions_for(
+    context: Context, task: WorknodeId, trust: tuple[str, ...]
+) -> list[RememberedView]:
     """
     Return the accepted decisions of a task's ancestors and of the whole mesh.
 
     Those made nearest to the task come first, and among them the newest.
     """
     memory, replica = await knowledge_index(context.node), context.node.replica
-    store = replica.store
+    store, accepts = replica.store, Trust.filter(context, trust)
     path = [*lineage(store, task), folder_named(store, FOLDER)]
 
     def applies(decision: WorknodeId) -> bool:
@@ -182,6 +227,7 @@ async def _decisions_for(context: Context, task: WorknodeId) -> list[RememberedV
             store.parent(decision) in path
             and read_fields(replica, decision).register(*STATUS) == "accepted"
             and context.can_see(decision)
+            and accepts(decision)
         )
 
     def distance(decision: WorknodeId) -> int:
@@ -193,9 +239,12 @@ async def _decisions_for(context: Context, task: WorknodeId) -> list[RememberedV
     return [remembered_view(context, decision) for decision in nearest[:DECISIONS_MAX]]
 
 
-async def _fixes_for(context: Context, failures: Iterable[str]) -> list[RememberedView]:
+async def _fixes_for(
+    context: Context, failures: Iterable[str], trust: tuple[str, ...]
+) -> list[RememberedView]:
     """Return the recorded fixes for errors like *failures*, in that order."""
     fixes: dict[str, RememberedView] = {}
     for error in dict.fromkeys(_LABEL.sub("", text).strip() or text for text in failures):
         fixes |= {fix["id"]: fix for fix in await known_fixes(context, error)}
-    return list(fixes.values())[:FIXES_MAX]
+    replica, accepts = context.node.replica, Trust.filter(context, trust)
+    return [fix for fix in fixes.values() if accepts(resolve(replica, fix["id"]))][:FIXES_MAX]

@@ -47,13 +47,25 @@ of {title, after: [titles], subtasks}
 - Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \
 `mesh recall WORDS`, `mesh error find "MESSAGE"`, `mesh error add "MESSAGE" --fix "…"`"""
 
+#: Those that a sandbox allows. A test runs each of them there.
+CONFINED_COMMANDS: Final = """\
+Commands that work in this sandbox (ID: an id or its first characters; all take --json):
+- Read: `mesh show ID --work-log`, `mesh list --brief`, `mesh search WORDS --brief`, `mesh why ID`
+- On your task: `mesh progress ID 40 --note "…"`, `mesh comment ID "…"`, `mesh create "Title"` \
+adds a subtask that it waits for, `mesh ask ID "…"` asks a person
+- Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \
+`mesh recall WORDS`, `mesh error find "MESSAGE"`, `mesh error add "MESSAGE" --fix "…"`
+- End with your final message; the worker submits the work"""
 
-def text_of(data: Briefing, *, commands: str = COMMANDS) -> str:
+
+def text_of(data: Briefing, *, commands: str | None = None) -> str:
     """
     Render the `mesh prime` text that introduces a coding agent to its tasks.
 
     The most useful sections come first, and lines that exceed the LLM token budget are omitted.
     """
+    if commands is None:
+        commands = CONFINED_COMMANDS if data.get("confined") else COMMANDS
     intro = f"The mesh {_quoted(data['mesh'])} is a task list shared by agents and people"
     lines = [f"{intro} across machines. You are {_one_line(data['agent'])}."]
     if not data["running"]:
@@ -88,9 +100,9 @@ def _size(character: str) -> int:
 def _sections(data: Briefing) -> Iterator[tuple[str, Iterator[str]]]:
     yield "Claimed by you", map(_task, data["claims"])
     read = "Messages to you (`mesh inbox` marks them as read, `mesh tell WHOM TEXT` replies)"
-    yield read, map(_message, data["messages"])
+    yield "Messages to you" if data.get("confined") else read, map(_message, data["messages"])
     yield "Violations of plans that you may change", map(_quoted, data["broken"])
-    if not data["ready"]:
+    if not data["ready"] and not data.get("confined"):
         yield "Ready tasks", iter(["nothing"])
     yield "Ready tasks, most urgent first", map(_task, data["ready"])
     yield "Decisions", map(_decision, data["decisions"])
@@ -138,8 +150,9 @@ def _message(message: MessageView) -> str:
 
 def _decision(decision: RememberedView) -> str:
     why = f", because {_quoted(decision['rationale'])}" if decision["rationale"] else ""
+    by = f" (by {_one_line(decision.get('made_by') or decision['by'], _TITLE_CHARACTERS)})"
     question = _quoted(decision["question"] or decision["title"])
-    return f"{question} {_quoted(decision['choice'] or decision['status'])}{why}"
+    return f"{question} {_quoted(decision['choice'] or decision['status'])}{why}{by}"
 
 
 def _error(error: RememberedView) -> str:

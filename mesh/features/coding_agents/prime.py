@@ -34,6 +34,7 @@ from mesh.features.policy.plans import may_plan, open_violations
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
 from mesh.operations.args import ContinueArgs, PrimeArgs
+from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.reading import read_fields
@@ -81,6 +82,7 @@ class Briefing(TypedDict):
     agent: str
     session: str | None
     running: bool
+    confined: bool
     claims: list[PrimedTask]
     ready: list[PrimedTask]
     broken: list[str]
@@ -99,7 +101,8 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     await node.settled()
     caller, store = Caller.of(context), node.replica.store
     claimed = tasks_claimed_by(context, caller)
-    ready = list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
+    is_confined = isinstance(context.token, AttemptToken)
+    ready = [] if is_confined else list(islice(offered(context, TaskFilter.of(args)), TASKS_MAX))
     work = claimed or ready[:1]
     nearby = frozenset(
         [*work, *(ancestor for task in work for ancestor in ancestors_of(store, task))]
@@ -118,6 +121,7 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
         "agent": caller_name(context),
         "session": session or None,
         "running": context.is_running,
+        "confined": is_confined,
         "claims": [_task(context, task) for task in claimed[:CLAIMS_MAX]],
         "ready": [_task(context, task) for task in ready],
         "broken": open_violations(context, RECORDS_MAX)

@@ -9,6 +9,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, Append, SetRegister, Write
+from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.landing.marked_tasks import MarkedTasks
@@ -35,7 +36,6 @@ from mesh.features.landing.records import (
 )
 from mesh.features.landing.waits import Wait, clear_writes, lander_claim, wait_of
 from mesh.features.tasks.eligibility import REPOSITORY
-from mesh.features.tasks.results import BODY
 from mesh.features.tasks.review import accept_delivery, release_delivery
 from mesh.operations.args import (
     PullRequestBriefArgs,
@@ -46,14 +46,14 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_BATCH, TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION, RESULT
+from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import by_prefix, resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json, node_of, to_json
+from mesh.worknode.text import from_json, to_json
 
 #: A copy of the delivery that the pull request has. It may be merged after it was returned.
 _PROPOSED: Final = "_proposed"
@@ -142,11 +142,10 @@ async def brief(context: Context, args: PullRequestBriefArgs) -> PullRequestBrie
     def text(item: WorknodeId, name: str) -> str:
         return text_in(read_fields(replica, item).register(NS_PLAIN, name)) or ""
 
-    document = node_of(read_fields(replica, task_id).register(NS_PLAIN, RESULT))
     return {
         "description": text(task_id, "description"),
         "acceptance": text(task_id, "acceptance_criteria"),
-        "summary": text(task_id, RESULT) if document is None else text(document, BODY),
+        "summary": summary_of(replica, task_id) or "",
         "usage": total_usage(counted_runs(replica, task_id)),
         "pull_request": record_of(replica, task_id),
         "issue": issue_of(replica, task_id),

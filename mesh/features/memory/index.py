@@ -150,7 +150,7 @@ class _Changes:
 
 async def knowledge_index(node: Node) -> MemoryIndex:
     """
-    Like `memory_index`, but current only for the items of `KINDS`.
+    Like `memory_index`, but current only for messages and the items of `KINDS`.
 
     Every attempt's brief asks for those. They rarely change, whereas a task always has.
     """
@@ -159,7 +159,7 @@ async def knowledge_index(node: Node) -> MemoryIndex:
     if changes.store is not store:
         changes.store, changes.unread, changes.indexed = store, store.follow_rarely(), None
     # An item without a kind may have lost it in a revocation.
-    changes.count += any(kind_of(store, item) in {*KINDS, ""} for item in changes.unread)
+    changes.count += any(kind_of(store, item) in {*KINDS, "message", ""} for item in changes.unread)
     changes.unread.clear()
     count = changes.count
     if not index.is_open or changes.indexed != (index.generation, count):

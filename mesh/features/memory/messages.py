@@ -21,7 +21,7 @@ from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_of, folder
 from mesh.features.memory.alerts import is_open_escalation
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by, title_from
-from mesh.features.memory.index import memory_index
+from mesh.features.memory.index import knowledge_index, memory_index
 from mesh.operations.args import InboxArgs, TellArgs
 from mesh.operations.context import Context
 from mesh.triggers.effects import PERSON
@@ -178,6 +178,18 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
         if is_mine and not is_read and reader.register(NS_PLAIN, _FROM) != own_name:
             messages.append(message)
     return messages
+
+
+async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
+    """Return the recent messages to a task's holders, read or not."""
+    if not context.node.replica.store.exists(folder_named(context.node.replica.store, FOLDER)):
+        return []
+    memory, replica = await knowledge_index(context.node), context.node.replica
+    return [
+        message
+        for message in memory.latest(["message"], RECENT_MAX, context.can_see)
+        if id_text(task) in read_fields(replica, message).members(NS_PLAIN, _TO, SET)
+    ]
 
 
 def message_view(context: Context, message: WorknodeId) -> MessageView:

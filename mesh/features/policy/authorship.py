@@ -47,7 +47,7 @@ _INSTRUCTIONS: Final = frozenset(
 #: Any field that is not one of these is the user's own, and may be a plain command's input.
 _BUILT_IN: Final = frozenset(field.name for field in BUILT_IN_KINDS["task"].fields)
 #: The kinds whose text reaches a prompt.
-_PROMPTING: Final = CLAIMABLE | {"project", "swarm", "department", "decision"}
+_PROMPTING: Final = CLAIMABLE | {"project", "swarm", "department", "decision", "issue"}
 _AUTHOR_KEYS: Final = ("created_by", "author", "user", "reporter", "creator")
 _SOURCE_KEYS: Final = ("source_id", "created_by")
 #: A write to one of these fields changes the apparent author of the item.
@@ -162,7 +162,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     items = {
         write.node
         for write in texts
-        if write.name in _INSTRUCTIONS
+        if (write.name in _INSTRUCTIONS or write.name == "fix")
         and (
             kind_of(replica.store, write.node) in _PROMPTING
             if replica.store.exists(write.node)

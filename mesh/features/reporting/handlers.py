@@ -8,6 +8,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.errors import NotFound
 from mesh.features.access import audit as log_audit
+from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.landing import diff as patches
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.waits import PULL_REQUEST
@@ -28,6 +29,7 @@ from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.waits import Wait, Waits
 from mesh.features.tasks import shortcuts
 from mesh.features.tree import handlers as items
+from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import (
     AuditArgs,
     CausesArgs,
@@ -46,10 +48,15 @@ from mesh.worknode.text import id_bytes, id_text, parse_nanoseconds
 from mesh.worknode.view import kind_of
 
 
-class TaskDetails(items.TaskDetails, DeliveryOutcome):
-    """A task in `mesh show`."""
+class _OnRequest(TypedDict, total=False):
+    work_log: list[LogEntry]
+
+
+class TaskDetails(items.TaskDetails, DeliveryOutcome, _OnRequest):
+    """A task in `mesh show`. `summary` describes its whole change, with any repairs."""
 
     wait: Wait | None
+    summary: str | None
 
 
 class Explanation(shortcuts.Cause):
@@ -110,7 +117,14 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
     if kind_of(replica.store, item) not in CLAIMABLE:
         return await items.show(context, args)
     details = cast("items.TaskDetails", await items.show(context, args))
-    return {**details, **outcome_of(replica, item), "wait": _wait(Waits(context), item)}
+    more: _OnRequest = {"work_log": await work_log(context, item)} if args["work_log"] else {}
+    return {
+        **details,
+        **more,
+        **outcome_of(replica, item),
+        "wait": _wait(Waits(context), item),
+        "summary": summary_of(replica, item),
+    }
 
 
 async def why(context: Context, args: WhyArgs) -> list[Explanation]:

@@ -6,22 +6,26 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, Final, TypedDict
 
-from mesh.core.errors import MeshError, UsageError
+from capability.permissions import WRITE
+from mesh.core.errors import Conflict, MeshError, UsageError
 from mesh.core.workers import ClaimState
+from mesh.features.agents.attempt_notes import note_writes, notes_of
+from mesh.features.agents.authority import permission_filter
 from mesh.features.tasks import worker_queue
 from mesh.features.tasks.worker_queue import WorkerClaim
-from mesh.operations.args import WorkerFinishArgs
+from mesh.operations.args import WorkerFinishArgs, WorkerNoteArgs
 from mesh.operations.arguments import check
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import scoped_arguments
+from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_bytes
 
 #: These only write to the log once they have submitted anything, so they may share an entry.
 _ENDING: Final = frozenset(
-    {"usage_record", "change_record", "gate_verdict", "file_upload"}
+    {"usage_record", "change_record", "gate_verdict", "file_upload", "worker_note"}
     | {"done", "fail", "ask", "release", "worker_abandon"}
 )
 
@@ -63,6 +67,23 @@ async def finish(context: Context, args: WorkerFinishArgs) -> Finished:
                 if claim is not None and args["begin"]:
                     await _begin(context, claim, args["begin"])
     return {"is_performed": is_held, "state": state, "next": claim}
+
+
+async def note(context: Context, args: WorkerNoteArgs) -> None:
+    """Add a text to the work log. A repetition writes nothing."""
+    replica, attempt, kind = context.node.replica, args["attempt"], args["kind"]
+    task = resolve(replica, args["node"])
+    if (replica.author, attempt) not in replica.store.task_state(task).claims:
+        short = short_id(replica, task)
+        raise Conflict(
+            f"attempt {attempt} at task {short} is not this node's", hint=f"see: mesh show {short}"
+        )
+    known = {(other.signer, other.attempt, other.kind) for other in notes_of(replica, task)}
+    writes = note_writes(task, attempt, kind, args["text"].strip())
+    # A validator may lack WRITE, and its findings are stored with its verdict.
+    may_write = permission_filter(context, WRITE)(task)
+    if writes and may_write and (replica.author, attempt, kind) not in known:
+        await context.submit(writes)
 
 
 async def _begin(context: Context, claim: WorkerClaim, pairs: Sequence[tuple[str, Any]]) -> None:

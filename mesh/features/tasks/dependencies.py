@@ -66,7 +66,7 @@ async def add(context: Context, args: DepAddArgs) -> WorknodeSummary:
         await update_sets(context, task_id, remove=(("waived", id_text(other)),))
     if other not in context.node.tasks.needs(task_id):
         await update_sets(context, task_id, add=(("depends_on", id_text(other)),))
-    return await show(context, args)
+    return await show(context, {"node": args["node"], "work_log": False})
 
 
 async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
@@ -76,14 +76,14 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
         await update_sets(context, task_id, remove=(("depends_on", id_text(other)),))
     if (row := context.node.tasks.row(other)) and task_id in row.blocks:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
-    return await show(context, args)
+    return await show(context, {"node": args["node"], "work_log": False})
 
 
 async def waive(context: Context, args: DepWaiveArgs) -> WorknodeSummary:
     task_id, other = _resolve_pair(context, args["node"], args["on"])
     _require_dependency(context, task_id, other)
     await update_sets(context, task_id, add=(("waived", id_text(other)),))
-    return await show(context, args)
+    return await show(context, {"node": args["node"], "work_log": False})
 
 
 def _resolve_pair(context: Context, task: str, dependency: str) -> tuple[WorknodeId, WorknodeId]:

@@ -29,6 +29,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
+from mesh.features.agents.attempt_notes import SUMMARY, note_writes
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
@@ -191,6 +192,7 @@ def _delivery_writes(
         SetRegister(task_id, NS_PLAIN, DELIVERED, from_json(document)),
         SetRegister(task_id, NS_PLAIN, RESULT, result),
         AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, claim.attempt),
+        *note_writes(task_id, claim.attempt, SUMMARY, result),
     ]
     if claim is replica.store.task_state(task_id).holder:
         writes.append(ReleaseTask(task_id))

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
@@ -61,6 +61,21 @@ class Trust:
             elif name != _OWNER:
                 members.update(filter(None, [node_of(context, name).node]))
         return cls(context, frozenset(members), frozenset(authors))
+
+    @classmethod
+    def filter(cls, context: Context, names: Sequence[str]) -> Callable[[WorknodeId], bool]:
+        """Return the test of whether an item's own text may be shown; without *names*, any may."""
+        return cls.of(context, names)._accepts if names else lambda _: True  # noqa: SLF001
+
+    @classmethod
+    def signers(cls, context: Context, names: Sequence[str]) -> Callable[[NodeKey], bool]:
+        """Like `filter`, for the node that signed a text."""
+        return cls.of(context, names).members.__contains__ if names else lambda _: True
+
+    def _accepts(self, item: WorknodeId) -> bool:
+        replica = self.context.node.replica
+        sources = filter(replica.store.exists, sources_of(replica, item))
+        return not (self._objection(item, (item, False)) or any(map(self.obstacle, sources)))
 
     def obstacle(self, task: WorknodeId) -> Obstacle | None:
         """Return why the task is not trusted; None if it is."""

@@ -334,7 +334,15 @@ QUESTIONS: Final = Family(
         Operation(
             "brief",
             "mesh.features.coding_agents.brief:brief",
-            (_TASK,),
+            (
+                _TASK,
+                Argument(
+                    "trust",
+                    "texts",
+                    default=(),
+                    help="Leave out the text that `mesh work --trust` with these names distrusts.",
+                ),
+            ),
             effect="read",
             is_command=False,
             help=(
@@ -342,8 +350,9 @@ QUESTIONS: Final = Family(
                 "agent's prompt."
             ),
             answer="`attempts`, `failure`, `questions` and `escalations` as `show` has them; "
-            "`parents`, a list of `id, short, title, kind, description`; `prerequisites`, a list "
-            "of `id, short, title, status, result, branch`",
+            "`parents`, a list of `id, short, title, kind, description, acceptance_criteria`; "
+            "`prerequisites`, a list of `id, short, title, status, result, summary, branch`; "
+            "`work_log`, `goal` and `gates`",
             errors=(MISSING,),
             may="read",
             subtree=("node",),

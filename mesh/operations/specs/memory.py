@@ -20,8 +20,8 @@ _PRIME: Final = Operation(
     help="Print a briefing for an agent: its tasks, ready work and recent decisions.",
     text="Lists the agent's claims, ready tasks, decisions, known fixes and the main commands, in "
     "at most 1,500 tokens. Without a mesh, it prints nothing and succeeds.",
-    answer="`mesh, node, agent, session, running, claims, ready, broken, blocked, "
-    "ended, decisions, errors, notes`",
+    answer="`mesh, node, agent, session, running, confined, claims, ready, broken, "
+    "blocked, ended, decisions, errors, notes`",
     may="read",
     subtree=(),
 )

@@ -147,14 +147,23 @@ _CREATE: Final = Operation(
 _SHOW: Final = Operation(
     "show",
     "mesh.features.reporting.handlers:show",
-    (_NODES,),
+    (
+        _NODES,
+        Argument(
+            "work_log",
+            "flag",
+            default=False,
+            help="Add what a task's agents reported, why its work came back and what people said.",
+        ),
+    ),
     effect="read",
     help="Show an item with all its fields.",
     text="ITEM is an id, an id prefix, or a path of names. Example: `mesh show 4ozx`.",
     answer="the item. A task has `claim`, `result`, `alternates`, `why` it cannot start, "
     "`waits_for`, `decided_by` if it is exclusive, `took_s` or `expected_s` (estimated from its "
     "siblings), `attempts`, `failure`, `questions`, `escalations`, its `target` branch, `wait`, "
-    "`landing` and `flags`. Also the attached `files`, the subtree's `usage`, the `budgets` that "
+    "`landing`, `flags`, the `summary` of its whole change and, on request, its `work_log`. "
+    "Also the attached `files`, the subtree's `usage`, the `budgets` that "
     "apply, and any non-default `levels`",
     errors=(MISSING,),
     may="read",

@@ -152,6 +152,28 @@ FAMILY: Final = Family(
             errors=(_MISSING,),
         ),
         Operation(
+            "worker_note",
+            "mesh.features.tasks.attempt_end:note",
+            (
+                _TASK,
+                Argument("attempt", "int", required=True, help="The caller's attempt."),
+                Argument(
+                    "kind",
+                    required=True,
+                    choices=("summary", "message", "check"),
+                    help="The message of a finished run, of another, or a check's outcome.",
+                ),
+                Argument("text", required=True, bytes_max=32_000, help="With secrets masked."),
+            ),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Add a text of one of the caller's attempts to the task's work log, once.",
+            answer="nothing",
+            needs="WRITE",
+            errors=(_MISSING, (4, "the attempt is not the caller's")),
+        ),
+        Operation(
             "worker_abandon",
             "mesh.features.tasks.claim_outcomes:abandon",
             (_TASK,),

@@ -9,7 +9,7 @@ from attrs import frozen
 
 from mesh.worker.agents.verdict import Verdict, find_verdict
 from mesh.worker.plain import REASON_CHARACTERS_MAX
-from mesh.worker.protocols import Outcome, Report
+from mesh.worker.protocols import Message, Outcome, Report
 
 #: As `mesh ask` allows, at four bytes each.
 _QUESTION_CHARACTERS_MAX: Final = 4_000
@@ -73,10 +73,12 @@ class Work:
 
 def given_up(verdict: Verdict) -> Report:
     """Return the outcome of a FAILED or QUESTION verdict."""
-    text = verdict.text or verdict.before
+    text, message = verdict.text or verdict.before, Message(verdict.summary, is_summary=False)
     if verdict.word == "QUESTION" and text:
-        return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX])
-    return Report(Outcome.TASK_FAILED, (text or "no reason")[:REASON_CHARACTERS_MAX])
+        return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX], message=message)
+    return Report(
+        Outcome.TASK_FAILED, (text or "no reason")[:REASON_CHARACTERS_MAX], message=message
+    )
 
 
 def no_verdict(answer: str) -> Report:

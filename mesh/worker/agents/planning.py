@@ -25,6 +25,7 @@ from mesh.worker.agents.reading import (
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
+from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Assignment, Checkout, Client, Outcome, Report, Workspace
 
 if TYPE_CHECKING:
@@ -34,8 +35,7 @@ _TEMPLATE: Final = Template("""\
 You are planning one goal of a shared backlog, unattended. Read the project, and break the goal \
 down into subtasks for other agents. Do not implement anything.
 
-$task$acceptance$context$memory$files$prerequisites$attempts$rejected$workspace$answers$comments\
-$finish""")
+$task$acceptance$context$memory$files$prerequisites$log$rejected$workspace$finish""")
 _FINISH: Final = """\
 End your final message with a short rationale and a JSON array of subtasks in a code block:
 
@@ -49,7 +49,7 @@ End your final message with a short rationale and a JSON array of subtasks in a 
 ```
 
 - Use as few subtasks as the goal needs. Each must pass the project's checks on its own.
-- A subtask's agent sees the goal and that subtask, but not your reasoning.
+- A subtask's agent sees the goal, your rationale, its subtask and the others' titles.
 - `files` has git patterns for everything that the subtask may add, change or delete, including \
 tests and lock files. Any other change is refused.
 - Subtasks run in parallel unless `after` orders them. Order those that edit the same lines.
@@ -126,7 +126,7 @@ class PlanningWorkspace:
         client = assignment.client
         if task["fields"].get("breakdown") is not True:
             return self.others.prepare(assignment)
-        brief, repository = client.call("brief", {"node": task["id"]}), repository_at(self.folder)
+        brief, repository = brief_of(assignment), repository_at(self.folder)
         commit = self._commit(repository, assignment) if repository else None
         job = Breakdown(
             planning_prompt(task, brief, folder_notes(commit, self.folder)),

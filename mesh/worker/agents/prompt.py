@@ -8,29 +8,48 @@ mesh is substituted once, so a `$` in a task stays a `$`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from string import Template
 from typing import Any, Final
 
+from attrs import evolve
+
 from mesh.core.errors import UsageError
+from mesh.worker.agents.history import log_items, log_of
+from mesh.worker.agents.sizing import PROMPT_BYTES_MAX, WHOLE, Item, item, unit_for
 
 #: A repository's own template, relative to its top folder.
 TEMPLATE_PATH: Final = Path(".mesh/prompt.md")
-#: The latest attempts, questions and comments that a prompt includes, and the length of each.
-ITEMS_MAX: Final = 10
-ITEM_CHARACTERS_MAX: Final = 4_000
-
-_FAILURES: Final = {
-    "failed": "failed",
-    "rejected": "was rejected in review or landing",
-    "returned": "was returned",
+_TITLE_CHARACTERS_MAX: Final = 80
+_SECTIONS: Final = {
+    "context": "Context",
+    "memory": "Decisions and known fixes",
+    "files": "Files",
+    "checks": "Gates that the work must pass",
+    "prerequisites": "Prerequisites",
+    "log": "Work log",
+    "attempts": "Earlier attempts",
+    "answers": "Questions and answers",
+    "comments": "Comments",
+}
+_SHORTENED: Final = (
+    "Text above is shortened at […]. For all of it, run `mesh show ID --work-log`.\n\n"
+)
+_RULES: Final = {
+    "run": "`{}` must succeed",
+    "coverage": "coverage must be at least {} %",
+    "complexity": "no function may have a complexity over {}",
+    "lines": "no function may have over {} lines",
+    "documented": "public functions must be documented",
+    "human": "a person must approve",
+    "review": "an agent reviews it with these instructions: {}",
 }
 
 DEFAULT_TEMPLATE: Final = """\
 You are working unattended on one task of a shared backlog, in the current folder.
 
-$task$acceptance$context$memory$files$prerequisites$attempts$workspace$answers$comments$finish"""
+$task$acceptance$context$memory$files$checks$prerequisites$log$workspace$finish"""
 
 _FINISH: Final = """\
 Do only this task, and run the checks that apply. In a git repository, commit your work on the \
@@ -39,8 +58,10 @@ watching this session, so do not wait for replies.
 
 Start the last paragraph of your final message with one of these:
 
-- `DONE:` and a summary, if the task is finished. Tasks that depend on it receive your message.
-- `FAILED:` and the reason, if you could not do it. The next attempt receives the reason.
+- `DONE:` and a summary, if the task is finished. Say what changed, and what others must know to \
+use it. The summary goes to reviewers, to dependent tasks and into the history, added to those of \
+earlier attempts.
+- `FAILED:` and the reason, if you could not do it. The next attempt receives your message.
 - `QUESTION:` and a self-contained question, if only a person can decide. The task then waits, \
 and the next attempt receives the answer.
 
@@ -79,50 +100,64 @@ def render(
     """
     Fill in the prompt template for a coding agent that is to work on *task*.
 
-    *brief* has the task's parents, dependencies, earlier attempts and questions; *workspace* has
+    *brief* has the task's parents, dependencies and work log; *workspace* has
     notes on the state of its working directory. *more* adds or replaces placeholders.
     """
-    fields = task["fields"]
+    fields, used = task["fields"], template.get_identifiers()
     heading = f"# Task {task['short']}: {task['title']}"
     details = (fields.get(name) for name in ("description", "design", "notes"))
-    comments = (
-        item(f"{comment.get('author')} wrote", comment.get("text"))
-        for comment in fields.get("comments", ())
-        if isinstance(comment, dict) and comment.get("type") not in ("question", "answer")
-    )
-    parents = (
-        item(f'Part of the {parent["kind"]} "{parent["title"]}"', parent["description"])
-        for parent in brief.get("parents", ())
-    )
-    failures = (
-        item(
-            f"Attempt {attempt.get('run', attempt['attempt'])} {_FAILURES[attempt['outcome']]}",
-            attempt["reason"],
-        )
-        for attempt in brief.get("attempts", ())
-        if attempt["outcome"] in _FAILURES
-    )
-    alerts = [
-        item("Escalated, still open", alert["title"]) for alert in brief.get("escalations", ())
-    ]
-    text = template.safe_substitute(
-        id=task["short"],
-        title=task["title"],
-        task="".join(f"{part}\n\n" for part in (heading, *details) if part),
-        acceptance=section("Acceptance criteria", [str(fields.get("acceptance_criteria") or "")]),
-        context=section("Context", parents),
-        prerequisites=section("Prerequisites", map(_prerequisite, brief.get("prerequisites", ()))),
-        attempts=section("Earlier attempts", _latest(failures)),
-        workspace=section("Your folder", [workspace.strip()]),
-        answers=section(
-            "Questions and answers", [*_latest(map(_dialogue, brief.get("questions", ()))), *alerts]
+    own = {
+        "title": task["title"],
+        "task": "".join(f"{part}\n\n" for part in (heading, *details) if part),
+        "acceptance": section(
+            "Acceptance criteria", [str(fields.get("acceptance_criteria") or "")]
         ),
-        comments=section("Comments", _latest(comments)),
-        memory=section("Decisions and known fixes", _memory(brief)),
-        files=section("Files", (item("Rule", rule) for rule in brief.get("file_rules", ()))),
-        **{"finish": section("How to finish", [_FINISH.format(id=task["short"])]), **more},
+        "change": more.pop("change", ""),
+    }
+    lists = _lists(task, brief, has_log="log" in used)
+    lists = {name: [] if name in more or name not in used else lists[name] for name in _SECTIONS}
+    items = [one for listed in lists.values() for one in listed]
+    said = {line for one in items for line in one.text.splitlines()}
+    notes = [line for line in workspace.strip().splitlines() if line not in said]
+    fixed = {
+        "id": task["short"],
+        "workspace": section("Your folder", notes),
+        "finish": section("How to finish", [_FINISH.format(id=task["short"])]),
+        **more,
+    }
+
+    def fill(texts: Mapping[str, str], format_item: Callable[[Item], str]) -> str:
+        sections = {n: section(_SECTIONS[n], map(format_item, lists[n])) for n in _SECTIONS}
+        return template.safe_substitute({**texts, **sections, **fixed}).rstrip() + "\n"
+
+    frame = fill(dict.fromkeys(own, ""), lambda _: "-") + _SHORTENED
+    unit = unit_for(items, PROMPT_BYTES_MAX - len(frame.encode(errors="replace")))
+    if any(one.format(unit) != item(one.label, one.text) for one in items):
+        fixed["workspace"] = _SHORTENED + fixed["workspace"]
+    return fill(own, lambda one: one.format(unit))
+
+
+def _lists(
+    task: Mapping[str, Any], brief: Mapping[str, Any], *, has_log: bool
+) -> dict[str, list[Item]]:
+    """Return the items of each placeholder that is a list."""
+    lists: dict[str, list[Item]] = {name: [] for name in _SECTIONS}
+    lists["context"] += _context(brief)
+    lists["memory"] += _memory(brief)
+    lists["files"] += (Item("Rule", rule, WHOLE) for rule in brief.get("file_rules", ()))
+    lists["checks"] += map(_gate, brief.get("gates", ()))
+    lists["prerequisites"] += map(_prerequisite, brief.get("prerequisites", ()))
+    # A planner's prompt has the last rejection beside the breakdown that it is about.
+    rejection = (brief.get("planning") or {}).get("rejection")
+    entries = [
+        e for e in log_of(task, brief) if e["text"] != f"Rejected the breakdown: {rejection}"
+    ]
+    for name, one in log_items(entries):
+        lists["log" if has_log else name].append(one)
+    lists["log" if has_log else "answers"] += (
+        Item("Escalated, still open", alert["title"], 2) for alert in brief.get("escalations", ())
     )
-    return text.rstrip() + "\n"
+    return lists
 
 
 def section(title: str, items: Iterable[str]) -> str:
@@ -136,34 +171,59 @@ def fenced(text: str, language: str = "") -> str:
     return f"{fence}{language}\n{text}\n{fence}"
 
 
-def _memory(brief: Mapping[str, Any]) -> Iterator[str]:
+def _context(brief: Mapping[str, Any]) -> Iterator[Item]:
+    goal = brief.get("goal")
+    for parent in brief.get("parents", ()):
+        is_goal = goal is not None and goal["id"] == parent["id"]
+        kind, weight = ("goal", 16) if is_goal else (parent["kind"], 8)
+        name = f"{kind} {parent['short']} {_quoted(parent['title'])}"
+        yield Item(f"Part of the {name}", parent["description"] or "", weight)
+        if criteria := parent.get("acceptance_criteria"):
+            yield Item(f"That {kind} as a whole must meet", criteria, 2 * weight)
+        if goal is not None and is_goal:
+            yield from _plan(goal, {other["id"] for other in brief["prerequisites"]})
+
+
+def _plan(goal: Mapping[str, Any], listed: set[str]) -> Iterator[Item]:
+    if goal["rationale"]:
+        yield Item("Its planner's rationale", goal["rationale"], 8)
+    for _, remark in log_items(goal["remarks"]):
+        yield evolve(remark, label=f"On that goal, {remark.label}")
+    siblings = [
+        f"{other['short']} {_quoted(other['title'])} ({other['stage']})"
+        for other in goal["siblings"]
+        if other["id"] not in listed
+    ]
+    if siblings:
+        yield Item("Its other subtasks, which are not yours", "\n".join(siblings), 8)
+
+
+def _memory(brief: Mapping[str, Any]) -> Iterator[Item]:
     for decision in brief.get("decisions", ()):
         reason = f" (because: {decision['rationale']})" if decision["rationale"] else ""
-        yield item(f'Decided on "{decision["title"]}"', f"{decision['choice'] or ''}{reason}")
+        by = str(decision.get("made_by") or decision["by"])[:_TITLE_CHARACTERS_MAX]
+        label = f"Decided on {_quoted(decision['title'])} by {by}"
+        yield Item(label, f"{decision['choice'] or ''}{reason}", 6)
     for error in brief.get("fixes", ()):
-        yield item(f'Known fix for "{error["title"]}"', error["fix"])
+        yield Item(f"Known fix for {_quoted(error['title'])}", error["fix"], 6)
 
 
-def _latest(items: Iterable[str]) -> list[str]:
-    return list(items)[-ITEMS_MAX:]
+def _gate(gate: Mapping[str, Any]) -> Item:
+    rules = (rule.format(gate[name]) for name, rule in _RULES.items() if gate.get(name))
+    return Item(gate["name"], "; ".join(rules), 16)
 
 
-def item(label: str, text: object) -> str:
-    """Format a Markdown list item, indented so that *text* cannot pass for another section."""
-    body = str(text or "").strip()
-    if len(body) > ITEM_CHARACTERS_MAX:
-        body = body[:ITEM_CHARACTERS_MAX] + "…"
-    return "\n    ".join((f"- {label}: {body}" if body else f"- {label}").splitlines())
-
-
-def _prerequisite(other: Mapping[str, Any]) -> str:
+def _prerequisite(other: Mapping[str, Any]) -> Item:
     state = ", ".join(
         filter(None, [other["status"], other["branch"] and f"branch {other['branch']}"])
     )
-    return item(f'{other["short"]} "{other["title"]}" ({state})', other["result"])
+    label = f"{other['short']} {_quoted(other['title'])} ({state})"
+    return Item(label, other.get("summary") or other["result"] or "", 8)
 
 
-def _dialogue(question: Mapping[str, Any]) -> str:
-    answer = question["answer"]
-    reply = item(f"Answer by {answer['by']}", answer["text"]) if answer else "- Not answered"
-    return f"{item('Question', question['text'])}\n{reply}"
+def _quoted(title: str) -> str:
+    return (
+        f'"{title}"'
+        if len(title) <= _TITLE_CHARACTERS_MAX
+        else f'"{title[:_TITLE_CHARACTERS_MAX]}…"'
+    )

@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Mapping
-from contextlib import ExitStack, suppress
+import threading
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
+from typing import Final
 
 from attrs import field, frozen
 
 from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
 from mesh.worker.git import leftovers
-from mesh.worker.git.preparation import throwaway
+from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
+from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Report
+from mesh.worker.shell import mask
+
+_OUTPUT_CHARACTERS_MAX: Final = 500
 
 
 @frozen
@@ -36,6 +42,34 @@ class ReadingCheckout:
             else:
                 folder = resources.enter_context(throwaway(repository, commit)).folder
             return cls(folder, job, resources.pop_all())
+
+    @classmethod
+    def prepared(
+        cls,
+        job: Callable[[str], Job],
+        repository: Repository | None,
+        commit: str | None,
+        stopping: threading.Event,
+        setup: str | None = None,
+    ) -> ReadingCheckout:
+        """
+        Like `open`, and run the *setup* command, by default that of the clone.
+
+        *job* gets a sentence on how that went, which is empty if there was nothing to do.
+        """
+        if repository is None or commit is None:
+            return cls.open(job(""), repository, commit)
+        settings = GitSettings.of(repository)
+        with ExitStack() as resources:
+            worktree = resources.enter_context(throwaway(repository, commit))
+            setup = setup or settings.setup_in(repository)
+            with closing(settings.shell(stopping, repository.clock)) as shell:
+                failed = prepare(worktree, shell, setup)
+            note = f"It has been set up with `{mask(setup)}`." if setup else ""
+            if failed is not None:
+                step, output = mask(failed.command), failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
+                note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
+            return cls(worktree.folder, job(note), resources.pop_all())
 
     def checkpoint(self) -> None:
         pass

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, Final
 
@@ -39,7 +39,7 @@ class GitWorkspace:
         identity: The repository's root commit, if known.
         setup: A shell command that prepares each new worktree.
         remote: Exchanges commits, with `--land`. Without it, no commit leaves the machine.
-        is_checked: Whether deliveries must pass a check before they land.
+        check: The command that deliveries must pass before they land.
         protect: The patterns of the files whose changes any lander must hold for a person.
         stacks: Whether tasks may start on prerequisites that wait to land.
     """
@@ -49,7 +49,7 @@ class GitWorkspace:
     shell: Shell
     setup: str | None = None
     remote: Remote | None = None
-    is_checked: bool = False
+    check: str | None = None
     protect: tuple[str, ...] = ()
     needs_pull_request: bool = False
     stacks: bool = False
@@ -67,7 +67,7 @@ class GitWorkspace:
     def begin_arguments(self) -> Mapping[str, Any]:
         arguments: dict[str, Any] = {"repository": self.identity}
         if (remote := self.remote) is not None:
-            arguments |= {"target": remote.branch, "via": remote.via, "checked": self.is_checked}
+            arguments |= {"target": remote.branch, "via": remote.via, "checked": bool(self.check)}
             arguments["protect"] = list(self.protect) or None
             arguments["pull_request"] = self.needs_pull_request or None
         return arguments
@@ -137,10 +137,21 @@ class GitWorkspace:
                 branch.commit()
                 branch.close()
             raise
-        briefing = _briefing(start, unresolved, failure)
+        briefing = "\n".join(
+            filter(None, (_briefing(start, unresolved, failure), *self._commands()))
+        )
         return GitCheckout(
             assignment, branch, change, self.identity, self.remote, briefing, unresolved
         )
+
+    def _commands(self) -> Iterator[str]:
+        if self.setup:
+            yield f"This folder was set up with `{mask(self.setup)}`."
+        if self.check and self.remote:
+            yield (
+                f"The work lands only if `{mask(self.check)}` passes on its merge with "
+                f"{self.remote.branch}, in a clean checkout. Run that before you finish."
+            )
 
     def _change(self, start: Start) -> Change:
         """Return the task's change as its worktree stands, counting a merge that is in progress."""

@@ -149,7 +149,7 @@ class GitSettings:
         if to_writer is not None:
             to_writer(lander)
             workspace.needs_pull_request = True
-        workspace.remote, workspace.is_checked = lander.remote, bool(self.check)
+        workspace.remote, workspace.check = lander.remote, self.check
         workspace.stacks = self.stack
         workspace.protect = self.protect
         return workspace, LandingJob(lander)

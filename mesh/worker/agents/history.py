@@ -1,0 +1,83 @@
+"""A task's work log as the items of a prompt."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from mesh.worker.agents.sizing import WHOLE, Item
+
+Entry = Mapping[str, Any]
+
+#: The agents' entries that a prompt lists besides the first summary: the latest.
+AGENT_ENTRIES_MAX: Final = 20
+_NAME_CHARACTERS_MAX: Final = 60
+#: For each kind, its label and the placeholder that lists it in a template without `$log`.
+_KINDS: Final = {
+    "summary": ("Attempt {run} by {by} reported", "attempts"),
+    "report": ("Attempt {run} by {by} ended with", "attempts"),
+    "check": ("Attempt {run} was checked by its worker", "attempts"),
+    "failure": ("Attempt {run} by {by} failed", "attempts"),
+    "rejection": ("Attempt {run} was rejected by {by}", "attempts"),
+    "return": ("Attempt {run} was returned", "attempts"),
+    "question": ("Question by {by}", "answers"),
+    "answer": ("Answer by {by}", "answers"),
+    "comment": ("{by} wrote", "comments"),
+    "message": ("Message from {by}", "comments"),
+}
+_WITH_OUTPUT: Final = ("check", "failure", "rejection", "return")
+_ENDINGS: Final = {"failed": "failure", "rejected": "rejection", "returned": "return"}
+
+
+def log_items(entries: Sequence[Entry]) -> Iterator[tuple[str, Item]]:
+    """Yield each entry's placeholder and item. The last run's have most room, older ones least."""
+    entries = [entry for entry in entries if entry["kind"] in _KINDS]
+    last_run = max((run for entry in entries for run in entry["runs"]), default=0)
+    first = next((entry for entry in entries if entry["kind"] == "summary"), None)
+    old = [entry for entry in entries if entry["is_agent"]][:-AGENT_ENTRIES_MAX]
+    for entry in entries:
+        if not entry["is_agent"]:
+            weight = WHOLE
+        elif last_run in entry["runs"]:
+            weight = 40 if entry["kind"] in _WITH_OUTPUT else 12
+        elif entry is first:
+            weight = 12
+        elif entry["kind"] == "question":
+            weight = 6
+        elif not any(entry is other for other in old):
+            weight = 1 if entry["runs"] else 4
+        else:
+            continue
+        (label, placeholder), runs = _KINDS[entry["kind"]], entry["runs"]
+        label = label.format(run=runs[-1] if runs else "", by=entry["by"][:_NAME_CHARACTERS_MAX])
+        label += f" ({len(runs)} times alike)" if len(runs) > 1 else ""
+        yield placeholder, Item(label, entry["text"], weight, entry["kind"] in _WITH_OUTPUT)
+
+
+def log_of(task: Mapping[str, Any], brief: Mapping[str, Any]) -> list[Entry]:
+    """Return the work log in *brief*, or what can stand in for it if the node is too old."""
+    if "work_log" in brief:
+        return list(brief["work_log"])
+    endings = [
+        {
+            "kind": _ENDINGS[attempt["outcome"]],
+            "runs": [attempt.get("run", attempt["attempt"])],
+            "by": attempt["by"] if attempt["outcome"] == "failed" else "a review or lander",
+            "is_agent": True,
+            "text": attempt["reason"] or "",
+        }
+        for attempt in brief.get("attempts", ())
+        if attempt["outcome"] in _ENDINGS
+    ]
+    comments: list[Entry] = [
+        {
+            "kind": comment["type"] if comment.get("type") in ("question", "answer") else "comment",
+            "runs": [],
+            "by": str(comment.get("author") or "someone"),
+            "is_agent": False,
+            "text": str(comment.get("text") or ""),
+        }
+        for comment in task["fields"].get("comments", ())
+        if isinstance(comment, dict)
+    ]
+    return [*endings, *comments[-AGENT_ENTRIES_MAX:]]
