@@ -136,7 +136,7 @@ breaks: $(READY)
 # Not part of `make test`, whose run time it would double. The uncovered lines are printed too.
 COVERING := tests/crdt tests/capability tests/vectors tests/mesh/engine tests/mesh/replica \
   tests/mesh/gossip tests/mesh/storage tests/mesh/worknode tests/mesh/channel tests/mesh/node \
-  tests/attack tests/crash tests/worst tests/replay tests/fuzz
+  tests/attack tests/crash tests/worst tests/replay tests/fuzz tests/mesh/worker tests/nights
 
 coverage: $(READY)
 	@mkdir -p reports/coverage

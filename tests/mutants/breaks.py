@@ -18,7 +18,7 @@ class Break:
     One seeded bug.
 
     Attributes:
-        guarantee: P1–P7 of docs/internals/testing.md, or "one link" for fault isolation.
+        guarantee: P1–P7 of docs/internals/testing.md, "one link" (isolation) or "landing".
         tests: Arguments for pytest; at least one of the tests must fail.
     """
 
@@ -36,6 +36,11 @@ _ISOLATION: Final = "tests/mesh/node/test_isolation.py"
 _WINDOW: Final = "tests/mesh/node/test_write_window_faults.py"
 _REVOKING: Final = "tests/attack/test_revoking.py"
 _ORDER: Final = "tests/mesh/replica/test_order.py"
+
+
+def _nights(kind: str) -> tuple[str, ...]:
+    return ("-m", "slow", f"tests/mutants/test_nights.py::test_nights_with_one_fault[{kind}]")
+
 
 BREAKS: Final = (
     Break(
@@ -421,5 +426,69 @@ BREAKS: Final = (
         "                if len(subscription._buffer) > 2:\n"
         "                    return\n",
         ("tests/mesh/node/test_subscriptions.py",),
+    ),
+    Break(
+        "landing",
+        "a failed check is not run again",
+        "mesh/worker/queue/turn.py",
+        "runs_max = 1 if merged.is_predicted else RUNS_MAX",
+        "runs_max = 1",
+        _nights("flaky"),
+    ),
+    Break(
+        "landing",
+        "a task is blamed without a run on the target",
+        "mesh/worker/queue/turn.py",
+        "if tree is None or (is_open and self.is_repair and has_run):",
+        "if tree is None or is_open:",
+        _nights("broken_target"),
+    ),
+    Break(
+        "landing",
+        "any earlier pass authorizes a push",
+        "mesh/worker/queue/turn.py",
+        "self.has_check and tree not in passes",
+        "self.has_check and not passes",
+        _nights("push"),
+    ),
+    Break(
+        "landing",
+        "a lander does not look for its task on the target",
+        "mesh/worker/git/trailers.py",
+        "    if len(found) < 3:\n",
+        "    if found:\n",
+        _nights("lost_push"),
+    ),
+    Break(
+        "landing",
+        "an obstacle is not reported",
+        "mesh/worker/landing/waits.py",
+        '{"node": task, **wait}',
+        '{"node": task}',
+        _nights("offline"),
+    ),
+    Break(
+        "landing",
+        "a machine's trouble uses attempts",
+        "mesh/worker/breaker.py",
+        "is_excused = report.fault is not None or releases",
+        "is_excused = releases",
+        _nights("full_disk"),
+    ),
+    Break(
+        "landing",
+        "a crash's lock files stay",
+        "mesh/worker/git/references.py",
+        "if identity is not None and _identity(lock) == identity:",
+        "if identity is None:",
+        _nights("power_cut"),
+    ),
+    Break(
+        "landing",
+        "a protected file lands without a person",
+        "mesh/worker/landing/protection.py",
+        "    if not patterns:\n",
+        "    if patterns:\n",
+        _nights("push"),
     ),
 )

@@ -1,4 +1,4 @@
-"""Run nights: one with its trace, or a range of seeds with a line each."""
+"""Run nights: one with its trace, or a range of seeds with a line each and the trace's checksum."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import gc
 import os
 import sys
 import tempfile
+import zlib
 from collections import Counter
 from pathlib import Path
 
@@ -38,7 +39,8 @@ def main() -> int:
         kinds = ",".join(sorted({kind for _, kind, _ in night.faults}))
         cost = f"{night.clock.now():.0f} s in {sum(os.times()[:4]) - began_s:.1f} s of CPU"
         outcome = (night.violation or "ok").partition("\n")[0][:200]
-        print(f"{seed} {night.options.route} {kinds} ({cost}): {outcome}", flush=True)
+        digest = zlib.crc32("".join(night.trace).encode())
+        print(f"{seed} {digest:08x} {night.options.route} {kinds} ({cost}): {outcome}", flush=True)
     mean_s = (sum(os.times()[:4]) - first_cpu_s) / arguments.count
     print(f"{broken.total()} of {arguments.count} broken; {mean_s:.1f} s of CPU per night")
     for invariant, count in broken.most_common():

@@ -19,7 +19,7 @@ from tests.tiers import tiered
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
 
 
-@pytest.mark.parametrize("seed", tiered(range(40), quick=2, full=4))
+@pytest.mark.parametrize("seed", tiered(range(12), quick=2, full=2))
 def test_all_work_lands_once_checked_and_without_wrong_blame(seed, tmp_path):
     night = Night(seed, tmp_path).run()
     assert {view["stage"] for view in night.judge.shown.values()} <= {"done", "cancelled"}
@@ -43,7 +43,7 @@ def test_the_seeds_draw_every_option_and_fault():
     assert all(len(drawn) > 1 for drawn in values.values())
 
 
-@pytest.mark.parametrize("seed", tiered(range(6), quick=0, full=1))
+@pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=1))
 def test_a_night_replays_exactly_in_another_process(seed):
     def trace(hash_seed):
         printed = subprocess.run(

@@ -71,9 +71,7 @@ def _matches(path: Sequence[str], pattern: Sequence[str]) -> bool:
             reached = set(range(min(reached), len(path) + 1))
         else:
             reached = {
-                index + 1
-                for index in reached
-                if index < len(path) and _is_named(path[index], part)
+                index + 1 for index in reached if index < len(path) and _is_named(path[index], part)
             }
         if not reached:
             return False

@@ -36,6 +36,7 @@ from mesh.features.tasks.claim_outcomes import (
 )
 from mesh.features.tasks.own_claims import ClaimWatch
 from mesh.features.tasks.refusals import RefusalIndex
+from mesh.features.tasks.reruns import CRASHED, rerun_writes
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.worker_queue import WorkerQueue
 from mesh.node.node import Node
@@ -197,17 +198,19 @@ def _context_of(node: Node, claim: Step) -> Context:
 
 
 async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
-    context, failure = _context_of(node, claim), None
+    context, failure, rerun = _context_of(node, claim), None, None
     if is_job_session(context.session):
         tree = ProcessTree.of_worker(context.session)
         if not await trio.to_thread.run_sync(tree.terminate, 0):
             return
         node.services.get(WorkerQueue).withhold(task, 0)
-        # The task may be the cause, for example by exhausting the machine's memory.
-        if release_count(node.replica, task) >= FREE_RELEASES_MAX:
+        # The task may be the cause, for example by exhausting the machine's memory. A member that
+        # may not count the crashes has only the number of all releases.
+        rerun = rerun_writes(context, task, CRASHED, claim.attempt)
+        if rerun is None or (not rerun and release_count(node.replica, task) >= FREE_RELEASES_MAX):
             failure = "the worker died while running this task"
     if _holds(node, task, claim):
-        await end_unfinished(context, task, failure=failure)
+        await end_unfinished(context, task, *rerun or (), failure=failure)
         fields = (("session", context.session), ("task", task.hex()))
         node.log(Log("info", "session.ended", fields))
         agent = agent_of(node.replica, node.node_key, claim.session)

@@ -16,9 +16,10 @@ from mesh.worknode.task_state import FREE, is_status_change
 _LOG: Final = "_reruns"
 SUBTASKS: Final = "subtasks"
 INTERRUPTED: Final = "interrupted"
+CRASHED: Final = "crashed"
 #: Guesses. A script that always adds a subtask repeats its effects in each run, so that limit is
 #: low. A task may itself have its worker stopped, as systemd does when memory runs out.
-RERUNS_MAX: Final = {SUBTASKS: 2, INTERRUPTED: 10}
+RERUNS_MAX: Final = {SUBTASKS: 2, INTERRUPTED: 10, CRASHED: 2}
 
 
 def rerun_writes(

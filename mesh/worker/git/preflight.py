@@ -105,10 +105,8 @@ def _check_server(remote: ServerRemote, client: Client) -> None:
 
 
 def _signing_error(repository: Repository) -> Precondition | None:
-    if not repository.signs_commits():
-        return None
     try:
-        repository.commit_tree("HEAD^{tree}", [], "test\n", must_sign=True)
+        repository.require_signer()
     except SigningFailed as error:
         return Precondition(
             f"commit.gpgSign is set, but git cannot sign without a prompt: {error.reason}",

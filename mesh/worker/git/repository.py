@@ -191,6 +191,11 @@ class Repository:
                 raise SigningFailed(self.top, reason)
         return self.git(*arguments, stdin=message)
 
+    def require_signer(self) -> None:
+        """Raise SigningFailed if the user signs commits, and git cannot now."""
+        if self.signs_commits():
+            self.commit_tree("HEAD^{tree}", [], "test\n", must_sign=True)
+
     def signs_commits(self) -> bool:
         return self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true"
 

@@ -18,7 +18,7 @@ from mesh.worker.git.checkout import WORKED, GitCheckout
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.repository import Repository, SigningFailed
 from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
@@ -78,8 +78,11 @@ class GitWorkspace:
             try:
                 resources.enter_context(self.repository.lock(task[:ID_CHARACTERS], wait=False))
                 leftovers.repair_task(self.repository, task)
+                if self.remote is not None:
+                    # The work would be left unsigned, which a server may refuse.
+                    self.repository.require_signer()
                 checkout = self._open(assignment)
-            except machine.MachineTrouble as error:
+            except (machine.MachineTrouble, SigningFailed) as error:
                 raise Abort(machine.trouble(error.message)) from error
             except Unavailable as error:
                 raise Abort(self._defer(task, error)) from error

@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 from attrs import evolve
 
+from mesh.core.sessions import Process
+from mesh.core.workers import job_session
 from mesh.features.tasks import reruns, worker_queue
+from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.swarm import offers
 from tests.mesh.features.members import Member, mesh_of
 
@@ -47,6 +50,20 @@ async def test_only_so_many_interruptions_are_free_but_any_number_of_releases(tm
             assert await stage_of(anna, task) == "ready"
             await anna.do("claim", node=task, session="job")
             await anna.do(ending, node=task, session="job")
+        assert await stage_of(anna, task) == "failed"
+
+
+async def test_only_crashes_count_towards_the_limit_on_crashes(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("task", set=[["max_retries", "0"]])
+        for number, is_crash in enumerate([False] * 3 + [True] * 3):
+            assert await stage_of(anna, task) == "ready"
+            # No process has such an id.
+            process = Process(5_000_000 + number, "1")
+            job = {"session": job_session(1, process), "node": task}
+            await anna.do("claim", process=process.text(), **job)
+            await (release_dead_claims(anna.node) if is_crash else anna.do("release", **job))
         assert await stage_of(anna, task) == "failed"
 
 

@@ -14,6 +14,7 @@ from mesh.worker.git import repository
 from mesh.worker.git.remote import Offline
 from mesh.worker.landing import merge, waits
 from mesh.worker.landing.job import Host
+from mesh.worker.protocols import Abort, Fault
 from mesh.worker.queue import schedule
 from tests.mesh.worker.git.projects import landed_titles, sh
 from tests.mesh.worker.git.test_queue import push_as_person, state_of, until, wait_of
@@ -73,6 +74,9 @@ def test_a_signer_that_hangs_or_fails_needs_a_person(worker, origin, monkeypatch
     sh(member.clone, f"git config gpg.program {program}; git config commit.gpgSign true")
     member.land()
     assert reason(member, task) == ("signing_failed", True)
+    with pytest.raises(Abort, match="signing a commit") as paused:
+        member.begin(member.client.new("Next"))
+    assert paused.value.report.fault is Fault.MACHINE
     sh(member.clone, "git config commit.gpgSign false")
     member.land()
     assert landed_titles(origin) == ["Task"]
