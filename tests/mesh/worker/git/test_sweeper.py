@@ -1,0 +1,44 @@
+"""A clone's branches of landed tasks are deleted, whatever got in the way at first."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesh.worker.git import references
+from mesh.worker.landing import sweeper
+from mesh.worker.protocols import Outcome
+from tests.mesh.worker.git.projects import sh
+
+pytestmark = pytest.mark.full
+
+
+def branches(member):
+    return sh(member.clone, "git branch --list 'mesh/*'")
+
+
+@pytest.mark.parametrize("obstacle", ["outage", "lock file"])
+def test_a_sweep_that_cannot_succeed_at_once_is_repeated(worker, monkeypatch, obstacle):
+    monkeypatch.setattr(sweeper, "PAUSE_S", 0)
+    monkeypatch.setattr(references, "LOCKED_S_MAX", 0)
+    member, lander = worker(branch="main"), worker("two", branch="main")
+    member.do(member.client.new("Task"), "touch made")
+    lander.land()
+    if obstacle == "outage":
+        sh(member.clone, "mv ../origin.git ../away")
+        member.landing.step(member.client)
+        assert branches(member)
+        sh(member.clone, "mv ../away ../origin.git")
+    else:
+        sh(member.clone, f"touch .git/refs/heads/{branches(member)}.lock")
+    member.landing.step(member.client)
+    assert not branches(member)
+
+
+def test_an_earlier_attempts_branch_goes_with_the_squashed_task(worker):
+    first, second = (worker(name, branch="main", squash=True) for name in ("one", "two"))
+    task = first.client.new("Task")
+    first.do(task, "touch begun", Outcome.TASK_FAILED)
+    second.do(task, "touch finished")
+    first.landing.step(first.client)
+    assert first.client.stage(task) == "done"
+    assert not branches(first)
