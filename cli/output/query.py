@@ -43,6 +43,9 @@ def report(data: dict[str, Any]) -> str:
     lines += ["", f"finished{when}: {data['finished']}{landing_counts(data)}"]
     lines += _finished(data["last"], data["finished"])
     lines += _listed(
+        f"goals{when}", data.get("goals", []), lambda goal: goal["judgement"]["summary"]
+    )
+    lines += _listed(
         f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
     )
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)

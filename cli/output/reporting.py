@@ -83,6 +83,12 @@ def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
         lines.append(f"  receipt   by {one_line(receipt['by'])} at {receipt['at']}")
         approvals = (f"{one['kind']} by {one['by']}" for one in receipt["approvals"])
         lines.append(f"  approvals {one_line(', '.join(approvals)) or 'none'}")
+    if judged := outcome.get("judgement"):
+        by = f" (by {one_line(judged['by'])})" if judged["by"] else ""
+        lines.append(f"  goal      {judged['summary']}{by}")
+        lines += [
+            f"{'':12}{one_line(line)}".rstrip() for line in (judged["evidence"] or "").splitlines()
+        ]
     return lines + [f"  flag      {text}" for text in flag_texts(outcome)]
 
 

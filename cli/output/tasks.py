@@ -20,6 +20,19 @@ from cli.output.render import (
 from cli.output.reporting import wait_lines
 
 _COMMIT_CHARACTERS: Final = 10
+_DECISIONS: Final = {
+    ("goal", True): ("accepted the goal", "it is met"),
+    ("goal", False): ("rejected the goal", "an agent will propose further subtasks"),
+    ("follow_up", True): ("approved the follow-up", "it starts after the task that found it"),
+    ("follow_up", False): ("rejected the follow-up", "it is cancelled"),
+    ("files", True): ("granted the files to", "it resumes"),
+    ("files", False): ("refused the files to", "it resumes without them"),
+}
+_SUBJECTS: Final = {
+    "goal": "whether the goal is met",
+    "follow_up": "whether this follow-up may start",
+    "files": "whether it may also change these files",
+}
 _OUTCOMES: Final = {
     "done": ("approved and completed", ""),
     "review": ("approved", "it still has to pass its automated checks"),
@@ -137,6 +150,11 @@ def breakdown_approval(data: dict[str, Any]) -> str:
     return f"breakdowns in {one_line(data['title'])} {state}"
 
 
+def breakdown_judge(data: dict[str, Any]) -> str:
+    state = "end with a judgement" if data["required"] else "are completed without a judgement"
+    return f"goals in {one_line(data['title'])} {state}"
+
+
 def breakdown_check(data: list[str]) -> str:
     return "\n".join(map(one_line, data))
 
@@ -221,6 +239,9 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
         if data["breakdown_approved"]:
             return confirmation("approved the breakdown of", data) + "\n  its subtasks can start"
         return confirmation("rejected the breakdown of", data) + "\n  an agent will propose another"
+    if isinstance(data, dict) and "about" in data:
+        action, note = _DECISIONS[data["about"], data["approved"]]
+        return f"{confirmation(action, data)}\n  {note}"
     if isinstance(data, dict):
         action, note = _OUTCOMES.get(data["stage"], ("rejected", "it returns to the queue"))
         return confirmation(action, data) + (f"\n  {note}" if note else "")
@@ -239,6 +260,7 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
         return listing or "nothing is in review"
     [item] = data
     lines = [listing, ""]
+    lines += [f"about:  {_SUBJECTS[item['about']]}"] if item.get("about") in _SUBJECTS else []
     lines += [f"result: {one_line(item['result'])}"] if item["result"] else []
     lines += [f"result: mesh show {item['document'][:12]}"] if item["document"] else []
     lines += [f"held:   {one_line(item['held'])}"] if item.get("held") else []

@@ -20,7 +20,7 @@ from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
-from mesh.worker.agents.planning import PlanningWorkspace, planning_prompt
+from mesh.worker.agents.goal_workspace import GoalWorkspace, goal_prompt
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.agents.transcript import Launch
@@ -167,8 +167,7 @@ class AgentOptions:
             wanted = {**tasks.task_filter, "checks": True}
             setup = tasks.setup if isinstance(tasks, GitWorkspace) else None
             return ReviewWorkspace(Path.cwd(), wanted, stopping, setup)
-        remote = tasks.remote if isinstance(tasks, GitWorkspace) else None
-        return PlanningWorkspace(tasks, Path.cwd(), remote)
+        return GoalWorkspace(tasks, Path.cwd())
 
 
 def _with_absolute_script(command: Sequence[str]) -> list[str]:
@@ -198,9 +197,7 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
         for task in () if is_reviewer else app.call("ready", {**wanted, "limit": 1}):
             brief = app.call("brief", {"node": task["id"], **trust})
             is_goal = brief.get("planning") is not None
-            prompt = (
-                planning_prompt(task, brief) if is_goal else render(driver.template, task, brief)
-            )
+            prompt = goal_prompt(task, brief) if is_goal else render(driver.template, task, brief)
     if shutil.which(argv[0]) is None:
         app.note(f"{argv[0]} is not installed, or not on PATH")
     no_prompt = "the prompt is made for each delivery" if is_reviewer else "no task is ready"

@@ -128,6 +128,11 @@ class BreakdownCheckArgs(TypedDict):
     subtasks: str
 
 
+class BreakdownJudgeArgs(TypedDict):
+    setting: Literal["on", "off"] | None
+    on: str | None
+
+
 class BriefArgs(TypedDict):
     node: str
     trust: tuple[str, ...]
@@ -221,7 +226,10 @@ class CreateArgs(TypedDict):
     set: tuple[tuple[str, Any], ...]
     after: tuple[str, ...]
     key: str | None
+    acceptance: tuple[str, ...]
+    follow_up: bool
     breakdown: bool
+    judge: bool
     exclusive: bool
 
 
@@ -277,6 +285,7 @@ class DoneArgs(TypedDict):
     node: str
     result: str | None
     subtasks: str | None
+    met: str | None
     claim_next: bool
     under: str | None
     skills: str | None

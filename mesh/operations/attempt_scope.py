@@ -19,6 +19,8 @@ from mesh.core.writes import Create, Move, SetRegister, Write
 from mesh.operations.spec import Operation
 from mesh.operations.tokens import Token
 from mesh.worknode.folders import folder_named
+from mesh.worknode.follow_ups import proposing_writes
+from mesh.worknode.goals import is_goal
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -116,6 +118,7 @@ def confined_arguments(
         fixed["folder"] = None
     if name == "create" and token.task is not None:
         fixed["under"] = args["under"] or id_text(token.task)
+        fixed["follow_up"] = bool(args["discovered_from"]) and not args["under"]
     return {**args, **{key: value for key, value in fixed.items() if key in args}}
 
 
@@ -128,14 +131,24 @@ def has_own_default(store: Store, token: Token, operation: Operation) -> bool:
 def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write]) -> None:
     """Raise Denied unless a confined command may make these writes."""
     store, operation = context.node.replica.store, context.operation
-    for write in writes:
+    proposing = proposing_writes(store, token.task, writes) if token.task else []
+    for write in (write for write in writes if write not in proposing):
         item = write.parent if isinstance(write, Create) else write.node
+        if operation == "comment" and _is_sibling(store, token, item):
+            continue
         # An item that does not exist yet is created by this batch, whose Create is checked.
         is_own = not store.exists(item) or token.task in (item, *ancestors_of(store, item))
         if not is_own and not (operation in _MEMORY and _writes_memory(store, token, write, item)):
             raise _denied("change anything outside its task")
         if operation in _EDITS:
             _check_edit(store, token, write)
+
+
+def _is_sibling(store: Store, token: AttemptToken, item: WorknodeId) -> bool:
+    """Whether *item* is another subtask of the goal that the token's task belongs to."""
+    goal = store.parent(token.task) if token.task else None
+    is_beside = store.parent(item) == goal and kind_of(store, item) in CLAIMABLE
+    return goal is not None and is_beside and is_goal(store.worknodes[goal])
 
 
 def _writes_memory(store: Store, token: AttemptToken, write: Write, item: WorknodeId) -> bool:

@@ -60,6 +60,9 @@ def changes_of(args: Mapping[str, Any], caller: str, *, is_create: bool = False)
     registers = {name: args[name] for name in names if args.get(name) is not None}
     if args.get("breakdown"):
         registers["breakdown"] = "true"
+    if criteria := [text.strip() for text in args.get("acceptance") or () if text.strip()]:
+        listed = "\n".join(f"- {text}" for text in criteria)
+        registers["acceptance_criteria"] = listed if criteria[1:] else criteria[0]
     if registers.get("due", "").lower() in _NO_DATE:
         registers["due"] = ""
     return Changes(

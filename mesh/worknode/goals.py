@@ -3,22 +3,37 @@ Goals as stored in the tree: tasks that an agent breaks down into subtasks, inst
 
 A breakdown is a delivery that lists paused subtasks and has no commit. The decision on it is a
 register in the PLAN namespace, so a member that may only work cannot approve one.
+
+A judged goal has a *marker*: an item below it that blocks it for nodes of version 0.3.0, which
+would complete the goal without a verdict. Later versions ignore what a marker blocks.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from capability.ids import WorknodeId
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN, NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import frozen
+from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.worknode.gates import lineage
 from mesh.worknode.record import Worknode
-from mesh.worknode.text import Json, id_bytes, to_json
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.text import Json, id_bytes, node_value, to_json
 
 #: The field that makes a task a goal, and the register of the latest decision on its breakdown.
 BREAKDOWN: Final = "breakdown"
 DECISION: Final = "_breakdown"
+#: A plain register: the decision under which the goal was last completed.
+COMPLETED_BY: Final = "_completed_breakdown"
+#: Whether goals are judged: a PLAN register of any item, or a plain one from `create --judge`.
+JUDGE: Final = "_judge"
+#: The latest verdict on a goal: a judge's in the plain namespace, and a person's in that of PLAN.
+JUDGEMENT: Final = "_judgement"
+#: The kind and origin key of a marker. The key is not valid UTF-8, so no `--key` can produce it.
+MARKER_KIND: Final = "judgement"
+_MARKER_KEY: Final = b"\xffjudgement"
 
 
 @frozen
@@ -53,5 +68,47 @@ def decision_on(record: Worknode) -> Decision | None:
 
 def is_done_by_subtasks(record: Worknode, *, has_result: bool) -> bool:
     """Return whether a completed task is a goal without work of its own, so no gate applies."""
-    decision = decision_on(record) if is_goal(record) and not has_result else None
-    return decision is not None and decision.rejection is None
+    if has_result or not is_goal(record):
+        return False
+    decision = decision_on(record)
+    has_verdict = any((ns, JUDGEMENT, REGISTER) in record.cells for ns in (NS_PLAIN, NS_PLAN))
+    return decision is not None and (decision.rejection is None or has_verdict)
+
+
+def completed_write(store: Store, goal: WorknodeId) -> Write:
+    """Return the write after which the present subtasks no longer complete *goal*."""
+    decision = decision_on(store.worknodes[goal])
+    return SetRegister(goal, NS_PLAIN, COMPLETED_BY, decision.hlc if decision else None)
+
+
+def is_met_in(record: Worknode, attempt: int) -> bool:
+    """Return whether the judge of this attempt found the goal met."""
+    cell = record.cells.get((NS_PLAIN, JUDGEMENT, REGISTER))
+    stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
+    return isinstance(stored, dict) and stored.get("attempt") == attempt
+
+
+def is_judged(store: Store, item: WorknodeId) -> bool:
+    """Return whether the goals at and below *item* are judged. The nearest setting applies."""
+    for above in lineage(store, item):
+        for namespace in (NS_PLAN, NS_PLAIN):
+            cell = store.cell(above, (namespace, JUDGE, REGISTER))
+            if isinstance(cell, RegisterCell) and isinstance(cell.value, bool):
+                return cell.value
+    return False
+
+
+def marker_writes(store: Store, goal: WorknodeId, *, is_wanted: bool) -> list[Write]:
+    """Return the writes that set or lift the marker of *goal*; none if it is as wanted."""
+    marker = worknode_id(goal, CLASS_SHARED, _MARKER_KEY)
+    status = SetRegister(marker, *STATUS, "active" if is_wanted else "closed")
+    if store.exists(marker):
+        cell = store.cell(marker, (*STATUS, REGISTER))
+        return [] if isinstance(cell, RegisterCell) and cell.value == status.value else [status]
+    creation: list[Write] = [
+        Create(goal, MARKER_KIND, shared_key=_MARKER_KEY),
+        SetRegister(marker, NS_PLAIN, "title", "This goal ends with a judgement"),
+        AddToSet(marker, NS_PLAIN, "blocks", node_value(goal)),
+        status,
+    ]
+    return creation if is_wanted else []

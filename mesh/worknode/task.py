@@ -27,7 +27,7 @@ from mesh.worknode.cancellation import CANCELLED, standing_cancellation
 from mesh.worknode.delivery import QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.gates import gate_cells
-from mesh.worknode.goals import is_goal
+from mesh.worknode.goals import MARKER_KIND, is_goal
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
@@ -40,6 +40,8 @@ _CREATION_BITS: Final = 64 + DOT_INDEX_BITS
 ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
 #: The hidden plain register with the record of `mesh pause`.
 PAUSE: Final = "_pause"
+#: The key in that record which marks a follow-up that awaits approval.
+FOLLOW_UP: Final = "follow_up"
 #: Retries after a failure, unless the task sets `max_retries`.
 RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
@@ -181,7 +183,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         due_ms=_instant(cells, "due"),
         needs=_others(_nodes(cells, "depends_on"), node),
         waived=_nodes(cells, "waived"),
-        blocks=_others(_nodes(cells, "blocks"), node),
+        blocks=_NO_NODES if kind == MARKER_KIND else _others(_nodes(cells, "blocks"), node),
         skills=_texts(cells, "skills"),
         region=_region(cells),
         holder=task_state.holder,
@@ -214,6 +216,8 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
         return CANCELLED, None
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
         return status, Stage.NEEDS_ANSWER
+    if status in FREE and is_proposed(record):
+        return status, Stage.REVIEW
     delivery = (
         delivery_of(record, task_state)
         if task_state.highest_attempt and status not in ENDED
@@ -227,6 +231,13 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
     if status == "in_progress" and task_state.holder is None and task_state.last[0] == delivery.hlc:
         return "pending", None
     return status, None
+
+
+def is_proposed(record: Worknode) -> bool:
+    """Return whether a task is a follow-up that has not been approved."""
+    stored = _register(record.cells, PAUSE)
+    pause = None if stored is None else to_json(stored)
+    return isinstance(pause, dict) and pause.get(FOLLOW_UP) is True
 
 
 def _is_deferred_at_source(cells: dict[CellKey, Cell]) -> bool:

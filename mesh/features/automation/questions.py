@@ -13,16 +13,17 @@ from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
-from capability.ops import NS_PLAIN, NS_WORK
+from capability.ops import NS_PLAIN
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
 from mesh.features.agents.questions import Question, dialogue_write, questions_of
-from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
+from mesh.features.tasks import file_requests
+from mesh.features.tasks.answers import is_waiting, record_answer
 from mesh.operations.args import AnswerArgs, AskArgs, QuestionsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
@@ -73,7 +74,7 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     is_holder = own is not None and own is task_state.holder
     for earlier in () if is_holder else questions_of(context, task_id):
         is_retry = own is not None and earlier["attempt"] == own.attempt
-        if earlier["text"] == text and (is_retry or _is_parked(context, task_id)):
+        if earlier["text"] == text and (is_retry or is_waiting(context, task_id)):
             return _view(context, task_id)
     if (status := read_fields(replica, task_id).register(*STATUS)) in ENDED:
         raise Precondition(
@@ -94,7 +95,11 @@ async def ask(context: Context, args: AskArgs) -> TaskQuestions:
     attempt = own.attempt if own is not None and is_holder else None
     writes = question_writes(context, task_id, text, attempt)
     await context.submit([*writes, *([ReleaseTask(task_id)] if is_holder else [])])
-    await notify(context, task_id, text)
+    await context.node.settled()
+    if file_requests.is_routine(context, task_id):
+        await file_requests.settle(context.node)
+    else:
+        await notify(context, task_id, text)
     return _view(context, task_id)
 
 
@@ -114,6 +119,8 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     assert parent is not None, "a task is never the root"
     short = short_id(replica, task_id)
     title, remedy = title_from(f"Question on {short}: {text}"), f"mesh answer {short} TEXT"
+    if file_requests.requested(context, task_id):
+        remedy = f"mesh review {short} --approve, or --reject TEXT"
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
     notify_people(node, title, remedy)
     # A caller that is confined to the task itself may not create anything beside it.
@@ -151,7 +158,6 @@ def _escalation(
 async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
-    alerts = await open_escalations(context, task_id)
     replica = context.node.replica
     if all(question["answer"] for question in questions_of(context, task_id)):
         short = short_id(replica, task_id)
@@ -159,21 +165,9 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
             f"task {short} has no open question to answer",
             hint=f"to pass information to the next agent, add a comment: mesh comment {short} TEXT",
         )
-    writes: list[Write] = [
-        dialogue_write(task_id, "answer", text, author=caller_name(context)),
-        SetRegister(task_id, *_QUESTION, None),
-    ]
-    if _is_parked(context, task_id):
-        writes.append(SetRegister(task_id, *STATUS, "pending"))
-    await context.submit(writes)
-    ended = [
-        SetRegister(alert, NS_WORK, "status", "over")
-        for alert in alerts
-        if read_fields(replica, alert).register(*_QUESTION)
-    ]
-    if ended:
-        with suppress(Denied):  # The escalation then ends with the task.
-            await context.submit(ended)
+    if file_requests.requested(context, task_id):
+        context.warn("an answer grants no files; `mesh review TASK --approve` does")
+    await record_answer(context, task_id, text)
     return _view(context, task_id)
 
 
@@ -216,10 +210,6 @@ def _require_text(text: str, name: str) -> str:
     if not text.strip():
         raise UsageError(f"the {name} is empty", hint="write the text after the task's id")
     return text.strip()
-
-
-def _is_parked(context: Context, task_id: WorknodeId) -> bool:
-    return context.node.tasks.stage(task_id, context.node.now().wall_ms) is Stage.NEEDS_ANSWER
 
 
 def _view(context: Context, task_id: WorknodeId) -> TaskQuestions:

@@ -17,8 +17,9 @@ from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, r
 from mesh.features.memory.index import knowledge_index
 from mesh.features.policy.authorship import gate_texts
 from mesh.features.policy.gates import NamedGate, gates_of
-from mesh.features.policy.plans import plans_over
+from mesh.features.policy.plans import plan_at, plans_over
 from mesh.features.tasks.breakdown import Planning, planning_of
+from mesh.features.tasks.file_requests import HOW_TO_ASK
 from mesh.features.tasks.results import BODY
 from mesh.features.tasks.trust import Trust
 from mesh.features.tree.task_history import TaskHistory, history_of
@@ -187,6 +188,8 @@ def _file_rules(context: Context, task_id: WorknodeId) -> Iterator[str]:
             yield f"Do not delete or rename files that match: {', '.join(plan.keep)}"
         if plan.files_max is not None:
             yield f"Change at most {plan.files_max} files"
+    if (own := plan_at(context.node.replica, task_id)) is not None and own.phases:
+        yield HOW_TO_ASK
 
 
 def _delivered(replica: Replica, task_id: WorknodeId) -> str | None:

@@ -54,6 +54,8 @@ from mesh.worknode.view import kind_of, walk
 KEY: Final = b"plan"
 #: The prefix of an alert's `about` field when the alert is a plan violation.
 ABOUT: Final = "plan "
+#: The register of such an alert with the task, the path and the names of the agent.
+CAUSE: Final = "_violation"
 #: The argument of `mesh plan phase` that ends the plan.
 END: Final = "end"
 #: Phases, and agents with their own scope, in one plan. Guesses.
@@ -282,12 +284,20 @@ async def check_paths(
             f"{len(paths)} files were changed, and a task may change {files_max}",
         )
     if violations:
-        await _refuse(context, violations)
+        await _refuse(context, violations, tasks[0], deleted)
 
 
-async def _refuse(context: Context, violations: Mapping[str, tuple[Plan, str]]) -> NoReturn:
+async def _refuse(
+    context: Context,
+    violations: Mapping[str, tuple[Plan, str]],
+    task: WorknodeId,
+    deleted: Collection[str],
+) -> NoReturn:
     for path, (plan, why) in list(violations.items())[:LISTED_MAX]:
-        await _raise_alert(context, plan, path, why)
+        names = sorted(names_of(context, Caller.of(context)))
+        # A file that the plan lists may still be one that it keeps from being deleted.
+        cause = [id_text(task), "" if path in deleted else path, names]
+        await _raise_alert(context, plan, path, why, cause)
     more = f"; and {len(violations) - LISTED_MAX} more" if len(violations) > LISTED_MAX else ""
     reasons = "; ".join(why for _, why in list(violations.values())[:LISTED_MAX])
     raise PlanViolation(
@@ -308,7 +318,7 @@ def first_violation(
     return None
 
 
-async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> None:
+async def _raise_alert(context: Context, plan: Plan, path: str, why: str, details: Json) -> None:
     """
     Store an alert that an agent tried to change a file outside those that *plan* allows.
 
@@ -327,6 +337,7 @@ async def _raise_alert(context: Context, plan: Plan, path: str, why: str) -> Non
         SetRegister(alert, NS_PLAIN, "title", f"{agent}: {why}"[:500]),
         SetRegister(alert, NS_SELF, "about", ABOUT + id_text(plan.id)),
         SetRegister(alert, NS_SELF, "severity", "high"),
+        SetRegister(alert, NS_PLAIN, CAUSE, from_json(details)),
     ]
     try:
         await context.node.submit(writes)

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
-from mesh.features.index.subtrees import TASKS, Where, latest_ended
+from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.replica.replica import Replica
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso
@@ -36,6 +39,12 @@ class ReturnedTask(WorknodeRef):
     reason: str
 
 
+class JudgedGoal(WorknodeRef):
+    """A goal that was completed, or that is open and was found not to be met."""
+
+    judgement: Judgement
+
+
 class Account(TypedDict):
     """
     What became of the deliveries of a period.
@@ -47,6 +56,7 @@ class Account(TypedDict):
     landings: dict[str, int]
     flagged: list[FlaggedTask]
     returned: list[ReturnedTask]
+    goals: list[JudgedGoal]
     is_partial: bool
 
 
@@ -67,7 +77,9 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
     if own is not None and own.is_task:
         is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
         (done if is_counted else rest).append((own.ended_ms, root))
+    goals = _goals(node.replica, filter(inside(node.replica.store, root), node.tasks.goals()))
     for _, task in done:
+        goals += _goals(node.replica, [task])
         outcome = outcome_of(node.replica, task)
         if outcome["landing"] is not None:
             statuses[outcome["landing"]["status"]] += 1
@@ -92,5 +104,11 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
         "flagged": flagged,
         "returned": returned,
+        "goals": goals,
         "is_partial": max(count, others) > READ_MAX,
     }
+
+
+def _goals(replica: Replica, tasks: Iterable[WorknodeId]) -> list[JudgedGoal]:
+    found = ((task, judgement_of(replica, task)) for task in tasks)
+    return [{**reference(replica, task), "judgement": one} for task, one in found if one]

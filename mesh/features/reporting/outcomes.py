@@ -10,6 +10,7 @@ from mesh.features.agents.usage import runs_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import LandingStatus, Receipt, landing_status, receipt_of
 from mesh.features.landing.records import landing_of
+from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import is_landed_despite_cancellation
 from mesh.worknode.task_state import is_ok
@@ -38,13 +39,19 @@ class DeliveryOutcome(TypedDict):
     landing: LandingView | None
     flags: list[Flag]
     pull_request: PullRequestView | None
+    judgement: Judgement | None
 
 
 def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     landing, status = landing_of(replica, task_id), landing_status(replica, task_id)
-    pull = pull_request_of(replica, task_id)
+    pull, judged = pull_request_of(replica, task_id), judgement_of(replica, task_id)
     if landing is None or status is None:
-        return {"landing": None, "flags": list(_run_flags(replica, task_id)), "pull_request": pull}
+        return {
+            "landing": None,
+            "flags": list(_run_flags(replica, task_id)),
+            "pull_request": pull,
+            "judgement": judged,
+        }
     branch, receipt = landing["branch"], receipt_of(replica, task_id)
     if status is LandingStatus.NO_CHANGES:
         receipt = None
@@ -56,7 +63,7 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
         "receipt": receipt,
     }
     flags = [*_landing_flags(replica, task_id, receipt), *_run_flags(replica, task_id)]
-    return {"landing": view, "flags": flags, "pull_request": pull}
+    return {"landing": view, "flags": flags, "pull_request": pull, "judgement": judged}
 
 
 def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str:

@@ -19,10 +19,13 @@ from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
-from mesh.features.policy.spending import Spending, all_spending
+from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.reporting.paused_workers import paused_workers, stopped_workers
+from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import over_budget
+from mesh.features.tasks.replanning import goes_to_planner
+from mesh.features.tasks.review import subject_of
 from mesh.operations.context import Context
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.names import short_id
@@ -40,6 +43,20 @@ KINDS: Final = {
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
     "agent_review": ("waiting for a reviewer", "in a clone, run: mesh work --checks --agent NAME"),
     "goal": ("waiting for a breakdown", "in a clone, run: mesh work --agent NAME"),
+    "judge": (
+        "waiting for a judge",
+        "run mesh work --agent NAME, or decide: mesh review {task} --approve or --reject",
+    ),
+    "not_met": ("not met", "see mesh review {task}, then add --approve or --reject"),
+    "follow_up": (
+        "proposed as a follow-up",
+        "see mesh review {task}, then add --approve or --reject",
+    ),
+    "files": ("asking for more files", "see mesh review {task}, then add --approve or --reject"),
+    "replanning": (
+        "failed, and going back to the planner",
+        "to try again instead: mesh redrive {task}",
+    ),
     "failed": ("failed", "see mesh show {task}; to try again: mesh redrive {task}"),
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
@@ -96,12 +113,14 @@ class Waits:
         if stage in {Stage.REVIEW, Stage.LANDING}:
             return self._delivered(task, stage)
         if stage is Stage.READY:
-            over = over_budget(self._context, task) if self.budgets else None
-            spent = self.budgets.get(over.on[0]) if over else None
+            over = over_budget(self._context, task)
+            spent = self._spent(over.on[0]) if over else None
             return spent or next(iter(self.workers), None) or self._unplanned(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
+            if file_requests.requested(self._context, task):
+                return self._own("files", task, text, since=since)
             return self._own("question", task, text, since=since)
         is_waiting = stage in {Stage.WAITING, Stage.PAUSED, Stage.FAILED}
         obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None
@@ -112,6 +131,12 @@ class Waits:
         """The exhausted budgets, by the subtree that they are set on."""
         spent = (one for one in all_spending(self._context.node) if one.is_exhausted)
         return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
+
+    def _spent(self, subtree: WorknodeId) -> Found:
+        # The budget of a finished goal is not listed, but still covers its follow-ups.
+        return self.budgets.get(subtree) or Found(
+            self._budget(spending_on(self._context.node, subtree)[0]), id_text(subtree)
+        )
 
     @cached_property
     def workers(self) -> list[Found]:
@@ -141,12 +166,23 @@ class Waits:
         row = self._context.node.tasks.row(task)
         if row is None or not row.is_goal or is_settling(self._context, task):
             return None
-        return self._own("goal", task, "no agent has begun to break it down", needs_person=False)
+        if not judgement.is_due(self._replica, task):
+            return self._own(
+                "goal", task, "no agent has begun to break it down", needs_person=False
+            )
+        node = self._context.node
+        rows = filter(None, map(node.tasks.row, self._replica.store.siblings(task)))
+        since_ms = max((one.ended_ms for one in rows if one.is_task), default=row.since_ms)
+        is_lasting = node.now().wall_ms - since_ms > LASTING_MS
+        why = "its subtasks have ended, and no agent has judged it"
+        return self._own("judge", task, why, needs_person=is_lasting, since=iso(since_ms))
 
     def _obstructed(self, task: WorknodeId, stage: Stage | None, obstacle: Obstacle) -> Found:
         why = f"it {describe_obstacle(self._replica, obstacle)}"
         if stage is Stage.FAILED:
             failure = last_failure(self._replica, task)
+            if goes_to_planner(self._context.node, task):
+                return self._own("replanning", task, failure or why, needs_person=False)
             is_expired = obstacle.reason is WaitReason.EXPIRED
             return self._own("failed", task, why if is_expired or not failure else failure)
         if stage is Stage.PAUSED and (goal := proposing_goal(self._context, task)):
@@ -191,7 +227,15 @@ class Waits:
 
     def _in_review(self, task: WorknodeId) -> Found:
         context, node = self._context, self._context.node
-        delivery = current_delivery(self._replica, task)
+        delivery, about = current_delivery(self._replica, task), subject_of(context, task)
+        if about == "follow_up":
+            finders = (
+                short_id(self._replica, t) for t in follow_ups.finders_of(self._replica, task)
+            )
+            return self._own(about, task, f"the agent of {', '.join(finders)} proposes it")
+        if about == "goal" and delivery is not None:
+            why = f"it is not met after {judgement.ROUNDS_MAX} rounds, so a person decides"
+            return self._own("not_met", task, why, since=iso(milliseconds(delivery.hlc)))
         if delivery is None or self._replica.store.task_state(task).is_ended:
             return self._own("review", task, "it was completed without passing its gates")
         since_ms = milliseconds(delivery.hlc)

@@ -20,14 +20,32 @@ from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.policy.plans import plan_at, plan_writes
+from mesh.features.tasks import file_requests, follow_ups, judgement
+from mesh.features.tasks.approvals import (
+    FILES,
+    PROPOSAL_PAUSE,
+    is_unapproved,
+    needs_approval,
+    proposed_files,
+    require_planner,
+)
 from mesh.features.tasks.proposal import DEPTH_MAX, InvalidProposal, Subtask, parse_proposal
+from mesh.features.tasks.replanning import open_subtasks, replanning_writes
 from mesh.features.tree.batch import Step, compose_batch
 from mesh.node.node import Node
-from mesh.operations.args import BreakdownApprovalArgs, BreakdownCheckArgs
+from mesh.operations.args import BreakdownCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
-from mesh.worknode.goals import BREAKDOWN, DECISION, decision_on, is_goal, subtasks_in
+from mesh.worknode.goals import (
+    BREAKDOWN,
+    COMPLETED_BY,
+    DECISION,
+    decision_on,
+    is_goal,
+    is_judged,
+    subtasks_in,
+)
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
@@ -37,13 +55,8 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE
 from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import from_json, id_text, to_json
+from mesh.worknode.text import from_json, id_text
 
-#: Plain registers: the files of a proposed subtask, and the approval by which a goal was completed.
-_FILES: Final = "_proposed_files"
-_COMPLETED_BY: Final = "_completed_breakdown"
-#: A PLAN register of any item: whether breakdowns below it need a person's approval.
-_NEEDS_APPROVAL: Final = "_breakdown_approval"
 #: What subtasks take from their goal, so that the same gates and workers apply to them.
 _INHERITED: Final = ("labels", "skills", "priority", "type", "max_retries", "assignees")
 _PHASE: Final = "work"
@@ -60,17 +73,16 @@ class ProposedSubtask(WorknodeRef):
 
 
 class Planning(TypedDict):
-    """What the planner of a goal needs: the last breakdown, if it was rejected, and the reason."""
+    """
+    What the planner of a goal needs: the last breakdown, if it was rejected, and the reason.
+
+    `judging` is set if the run is to judge the goal.
+    """
 
     may_nest: bool
     rejection: str | None
     rejected: list[ProposedSubtask]
-
-
-class ApprovalSetting(WorknodeRef):
-    """Whether the breakdowns in a subtree wait for a person."""
-
-    required: bool
+    judging: judgement.Judging | None
 
 
 def proposed(context: Context, goal: WorknodeId) -> tuple[WorknodeId, ...]:
@@ -92,12 +104,11 @@ def pending_views(context: Context, subtasks: Sequence[WorknodeId]) -> list[Prop
 
 def _is_from(node: Node, goal: WorknodeId, task: WorknodeId) -> bool:
     origin = node.replica.store.origins.get(task)
-    return origin is not None and origin.parent == goal and _files(node.replica, task) is not None
-
-
-def _files(replica: Replica, task: WorknodeId) -> list[str] | None:
-    stored = to_json(read_fields(replica, task).register(NS_PLAIN, _FILES))
-    return [name for name in stored.split(",") if name] if isinstance(stored, str) else None
+    return (
+        origin is not None
+        and origin.parent == goal
+        and proposed_files(node.replica, task) is not None
+    )
 
 
 def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSubtask]:
@@ -113,7 +124,7 @@ def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSub
                 "description": fields.get("description"),
                 "acceptance_criteria": fields.get("acceptance_criteria"),
                 "after": sorted(map(id_text, context.node.tasks.needs(task))),
-                "files": planned or _files(replica, task) or [],
+                "files": planned or proposed_files(replica, task) or [],
                 "breakdown": fields.get(BREAKDOWN) is True,
             }
         )
@@ -134,6 +145,7 @@ def planning_of(context: Context, task: WorknodeId) -> Planning | None:
         "may_nest": _may_nest(context.node.replica, task),
         "rejection": decision.rejection if decision else None,
         "rejected": _views(context, rejected),
+        "judging": judgement.judging_of(context, task),
     }
 
 
@@ -154,6 +166,12 @@ async def check(context: Context, args: BreakdownCheckArgs) -> list[str]:
     return []
 
 
+def remaining_work(context: Context, goal: WorknodeId, text: str) -> str:
+    """Validate the breakdown *text*, and describe it for a person, instead of creating it."""
+    subtasks = parse_proposal(text, may_nest=_may_nest(context.node.replica, goal))
+    return "\n".join(["What remains to be done:", "", *(f"- {task.title}" for task in subtasks)])
+
+
 async def proposal_writes(
     context: Context, goal: WorknodeId, text: str
 ) -> tuple[list[WorknodeId], list[Write]]:
@@ -170,8 +188,8 @@ async def proposal_writes(
     ids, writes = await compose_batch(context, goal, [_step(task, inherited) for task in subtasks])
     for task_id, task in zip(ids, subtasks, strict=True):
         writes += [
-            SetRegister(task_id, NS_PLAIN, _FILES, ",".join(task.files)),
-            SetRegister(task_id, NS_PLAIN, PAUSE, from_json({"by_status": False})),
+            SetRegister(task_id, NS_PLAIN, FILES, ",".join(task.files)),
+            SetRegister(task_id, NS_PLAIN, PAUSE, from_json(PROPOSAL_PAUSE)),
         ]
     return ids, writes
 
@@ -201,22 +219,12 @@ def require_breakdown(context: Context, task: WorknodeId) -> None:
 async def decide(context: Context, goal: WorknodeId, rejection: str | None) -> None:
     """Approve the breakdown that awaits a decision, or reject it with a text."""
     short = short_id(context.node.replica, goal)
-    _require_planner(context, goal, f"decide on the breakdown of {short}")
+    require_planner(context, goal, f"decide on the breakdown of {short}")
     text = (
         "Approved the breakdown." if rejection is None else f"Rejected the breakdown: {rejection}"
     )
     writes = _decision_writes(context, goal, caller_name(context), rejection)
     await context.submit([comment_on(context, goal, text), *writes])
-
-
-def _require_planner(context: Context, item: WorknodeId, action: str) -> None:
-    if not permission_filter(context, PLAN | WRITE)(item):
-        raise Denied(
-            f"you need the permissions PLAN and WRITE to {action}",
-            hint="ask a member with the role `executive` or `coordinator` to do it",
-        )
-    if is_agent(context):
-        raise Denied(f"only a person can {action}", hint="use a terminal or the web UI: mesh ui")
 
 
 def _decision_writes(
@@ -228,7 +236,7 @@ def _decision_writes(
     # This ends the delivery without using an attempt. The goal then waits for its subtasks.
     yield SetRegister(goal, *STATUS, "pending")
     for task in replica.store.siblings(goal):
-        row, files = context.node.tasks.row(task), _files(replica, task)
+        row, files = context.node.tasks.row(task), proposed_files(replica, task)
         if row is None or files is None or row.status in CLOSED:
             continue
         if rejection is None and task in subtasks:
@@ -250,30 +258,20 @@ def proposing_goal(context: Context, task: WorknodeId) -> WorknodeId | None:
 
 
 def require_approved(context: Context, task: WorknodeId) -> None:
-    """Raise Precondition if *task* belongs to a breakdown that awaits a decision."""
+    """Raise Precondition if *task* is a follow-up or subtask that awaits approval."""
     replica = context.node.replica
+    if follow_ups.is_pending(context.node, task):
+        short = short_id(replica, task)
+        raise Precondition(
+            f"task {short} is a follow-up that is not approved yet",
+            hint=f"read and decide on it: mesh review {short}",
+        )
     if (goal := proposing_goal(context, task)) is not None:
         short = short_id(replica, goal)
         raise Precondition(
             f"task {short_id(replica, task)} is paused until the breakdown of {short} is approved",
             hint=f"read and decide on it: mesh review {short}",
         )
-
-
-async def set_approval(context: Context, args: BreakdownApprovalArgs) -> ApprovalSetting:
-    """Show or set whether the breakdowns in a subtree wait for a person."""
-    replica = context.node.replica
-    item = context.subtree(args["on"])
-    if args["setting"] is not None:
-        _require_planner(context, item, "change whether breakdowns need approval")
-        await context.submit([SetRegister(item, NS_PLAN, _NEEDS_APPROVAL, args["setting"] == "on")])
-    return {**reference(replica, item), "required": _needs_approval(replica, item)}
-
-
-def _needs_approval(replica: Replica, item: WorknodeId) -> bool:
-    path = lineage(replica.store, item)
-    settings = (read_fields(replica, above).register(NS_PLAN, _NEEDS_APPROVAL) for above in path)
-    return next((setting for setting in settings if isinstance(setting, bool)), True)
 
 
 # -- what needs nobody ----------------------------------------------------------------------------
@@ -284,19 +282,15 @@ def goal_obstacle(context: Context, task: WorknodeId, *, runs_agent: bool) -> Ob
     row = context.node.tasks.row(task)
     if row is None or not row.is_goal:
         return None
-    if below := _open_subtasks(context.node, task):
+    if below := open_subtasks(context.node, task):
         # Other tasks may start once these are delivered.
         return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below)
     if _completion_writes(context.node, task):
         return Obstacle(WaitReason.ROLE, "is being completed, since its subtasks are done")
     if runs_agent or not is_agent(context):
         return None
-    return Obstacle(WaitReason.ROLE, "is a goal, for `mesh work --agent` to break down")
-
-
-def _open_subtasks(node: Node, goal: WorknodeId) -> tuple[WorknodeId, ...]:
-    children = node.replica.store.siblings(goal)
-    return tuple(c for c in children if (row := node.tasks.row(c)) and row.is_task and row.is_open)
+    job = "judge" if judgement.is_due(context.node.replica, task) else "break down"
+    return Obstacle(WaitReason.ROLE, f"is a goal, for `mesh work --agent` to {job}")
 
 
 def is_settling(context: Context, task: WorknodeId) -> bool:
@@ -311,14 +305,15 @@ def _completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     Return the writes that complete a goal whose subtasks have ended; else none.
 
     They set the status and need no claim, so any number of nodes may make them. A goal that was
-    reopened, or all of whose subtasks were cancelled, is broken down again instead.
+    reopened, or all of whose subtasks were cancelled, is broken down again instead. A
+    judged goal is completed by its verdict.
     """
     replica, backlog = node.replica, node.tasks
     decision = decision_on(replica.store.worknodes[goal])
-    if decision is None or decision.rejection is not None:
+    if decision is None or decision.rejection is not None or is_judged(replica.store, goal):
         return []
-    is_reopened = read_fields(replica, goal).register(NS_PLAIN, _COMPLETED_BY) == decision.hlc
-    if is_reopened or _open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
+    is_reopened = read_fields(replica, goal).register(NS_PLAIN, COMPLETED_BY) == decision.hlc
+    if is_reopened or open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
         return []
     done = sum(bool(row and row.status == COMPLETED) for row in map(backlog.row, decision.subtasks))
     if not done:
@@ -327,23 +322,57 @@ def _completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     reason += "" if done == len(decision.subtasks) else "; the others were cancelled"
     return [
         SetRegister(goal, NS_PLAIN, "close_reason", reason),
-        SetRegister(goal, NS_PLAIN, _COMPLETED_BY, decision.hlc),
+        SetRegister(goal, NS_PLAIN, COMPLETED_BY, decision.hlc),
         SetRegister(goal, *STATUS, COMPLETED),
+    ]
+
+
+def _stray_writes(context: Context, goal: WorknodeId) -> list[Write]:
+    """
+    Return the writes that cancel the subtasks of a judged goal which nobody can approve.
+
+    They were proposed on the other side of a partition, and have arrived after the decision.
+    """
+    replica = context.node.replica
+    if current_delivery(replica, goal) is not None or not is_judged(replica.store, goal):
+        return []
+    decision = decision_on(replica.store.worknodes[goal])
+    return [
+        SetRegister(task, *STATUS, "cancelled")
+        for task in open_subtasks(context.node, goal)
+        if decision and task not in decision.subtasks and is_unapproved(replica, task)
     ]
 
 
 async def settle_goals(node: Node) -> None:
     """
-    Approve the breakdowns that need no person, and complete the goals whose subtasks are done.
+    Approve the proposals that need no person, and complete or hand back goals that have ended.
 
-    Each is left to other nodes if this one lacks the permission. Cost: O(open goals).
+    Each is left to other nodes if this one lacks the permission. Cost: O(open goals, and tasks that
+    wait for a review or an answer).
     """
     context = Context(node, is_running=True)
     for goal in node.tasks.goals():
-        if proposed(context, goal) and not _needs_approval(node.replica, goal):
+        await judgement.update_marker(node, goal)
+        if proposed(context, goal) and not needs_approval(node.replica, goal):
             needs, writes = PLAN | WRITE, list(_decision_writes(context, goal, node.name, None))
         else:
-            needs, writes = WRITE, _completion_writes(node, goal)
+            needs, writes = (
+                WRITE,
+                _completion_writes(node, goal)
+                or _stray_writes(context, goal)
+                or replanning_writes(node, goal),
+            )
         if writes and permission_filter(context, needs)(goal):
             with suppress(Denied):
                 await node.submit(writes)
+    await follow_ups.settle(node)
+    await file_requests.settle(node)
+
+
+async def replan_after(node: Node, failed: WorknodeId) -> None:
+    """Hand a stalled goal to its planner at once, before a worker finds no work and stops."""
+    goal = node.replica.store.parent(failed)
+    if goal is not None and (row := node.tasks.row(goal)) is not None and row.is_goal:
+        await node.settled()
+        await settle_goals(node)

@@ -17,6 +17,7 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
 from mesh.worknode import task_state
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
+from mesh.worknode.goals import is_met_in
 from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -59,6 +60,8 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     }
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     match state.outcomes[claim.at]:
+        case task_state.RELEASED if is_met_in(replica.store.worknodes[task], claim.attempt):
+            return ClaimState.COMPLETED
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
         case task_state.RELEASED if OP_RELEASE in before_deadline:

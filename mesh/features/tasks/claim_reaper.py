@@ -27,6 +27,7 @@ from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
+from mesh.features.policy.plan_alerts import end_plan_alerts
 from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
@@ -105,6 +106,7 @@ async def _reap(node: Node) -> None:
     node.services.get(RefusalIndex).refresh(node.replica.store, node.now().mono_ms)
     await release_dead_claims(node)
     await settle_goals(node)
+    await end_plan_alerts(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
 

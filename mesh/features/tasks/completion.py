@@ -19,7 +19,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
-from mesh.features.tasks import breakdown, early_result, reruns
+from mesh.features.tasks import breakdown, early_result, judgement, reruns
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
@@ -85,8 +85,8 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
     follow_up: _FollowUp = {}
     if args["override"] is not None:
         await _override(context, task_id, args["override"], args["result"])
-    elif args["subtasks"] is not None:
-        await _propose(context, task_id, args["subtasks"], args["result"])
+    elif args["subtasks"] is not None or args["met"] is not None:
+        await _end_run_on_goal(context, task_id, args)
     else:
         breakdown.require_breakdown(context, task_id)
         _reject_blocked(context, task_id)
@@ -234,9 +234,20 @@ async def _deliver(
     return await deliver(context, task_id, _claim_to_deliver(context, task_id), result, change)
 
 
-async def _propose(context: Context, goal: WorknodeId, subtasks: str, text: str | None) -> None:
+async def _end_run_on_goal(context: Context, goal: WorknodeId, args: DoneArgs) -> None:
+    """Record a planner's or judge's answer: subtasks, or that the goal is met."""
+    subtasks, text, commit = args["subtasks"], args["result"], args["commit"]
+    if subtasks is None:
+        await judgement.record_met(context, goal, args["met"] or "", text, commit)
+        return
     _claim_to_deliver(context, goal)
-    ids, writes = await breakdown.proposal_writes(context, goal, subtasks)
+    ids: list[WorknodeId] = []
+    writes: list[Write] = []
+    if judgement.is_last_round(context.node.replica, goal):
+        text = f"{text or ''}\n\n{breakdown.remaining_work(context, goal, subtasks)}".strip()
+    else:
+        ids, writes = await breakdown.proposal_writes(context, goal, subtasks)
+    writes += judgement.not_met_writes(context, goal, text, commit)
     result = await store_result(context, goal, text)
     await deliver_breakdown(
         context, goal, _claim_to_deliver(context, goal), result, ids, creations=writes
@@ -305,5 +316,6 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
         )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     await submit_as_agent(context, task_id, writes)
+    await breakdown.replan_after(context.node, task_id)
     fixes = await known_fixes(context, args["reason"]) if args["reason"] else []
     return {**work_view(context, task_id), "known": fixes}

@@ -47,7 +47,7 @@ from mesh.features.policy.gates import (
     required_verdicts,
     review_gates,
 )
-from mesh.features.tasks import breakdown
+from mesh.features.tasks import breakdown, file_requests, follow_ups, judgement
 from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
@@ -59,6 +59,7 @@ from mesh.worknode.delivery import (
     LAND,
     LANDED,
     OVERRIDE,
+    QUESTION,
     RESULT,
     REVIEWED,
     Delivery,
@@ -105,7 +106,8 @@ class ReviewItem(WorknodeRef):
     A task that awaits review, as `mesh review` lists it.
 
     `by` is who submitted the work; None if the task was completed without its gates. `held` is why
-    a lander returned it to review, if one did. `subtasks` is a goal's breakdown.
+    a lander returned it to review, if one did. `subtasks` is a goal's breakdown. `about`
+    is what a decision would be on: `delivery`, `breakdown`, `goal`, `follow_up` or `files`.
     """
 
     stage: Stage | None
@@ -118,12 +120,27 @@ class ReviewItem(WorknodeRef):
     document: str | None
     held: str | None
     subtasks: list[breakdown.ProposedSubtask]
+    about: str
 
 
 class DecidedGoal(WorkView):
     """A goal whose breakdown has just been approved or rejected."""
 
     breakdown_approved: bool
+
+
+class DecidedRequest(WorkView):
+    """A task after a decision that was `about` a goal, a follow-up or files."""
+
+    about: str
+    approved: bool
+
+
+_DECIDERS: Final = {
+    "goal": judgement.decide,
+    "follow_up": follow_ups.decide,
+    "files": file_requests.decide,
+}
 
 
 # -- delivering -----------------------------------------------------------------------------------
@@ -482,12 +499,7 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
     task_id = resolve(replica, args["node"]) if args["node"] else None
     rejection = args["reject"]
     if not args["approve"] and rejection is None:
-        tasks = filter(context.can_see, backlog.parked(Stage.REVIEW))
-        return [
-            _item(context, task)
-            for task in tasks
-            if task_id is None or task_id in lineage(replica.store, task)
-        ]
+        return [_item(context, task) for task in _awaiting(context, task_id)]
     if task_id is None or args["approve"] == (rejection is not None):
         raise UsageError(
             "a review decision needs exactly one task, and either --approve or --reject",
@@ -497,7 +509,12 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
         raise UsageError(
             "a rejection needs a reason", hint="say what the next attempt must fix: --reject TEXT"
         )
-    if breakdown.proposed(context, task_id):
+    if (about := subject_of(context, task_id)) in _DECIDERS:
+        await _DECIDERS[about](context, task_id, rejection)
+        return DecidedRequest(
+            **work_view(context, task_id), about=about, approved=rejection is None
+        )
+    if about == "breakdown":
         await breakdown.decide(context, task_id, rejection)
         return {**work_view(context, task_id), "breakdown_approved": rejection is None}
     _require_reviewer(context, task_id, "review")
@@ -510,6 +527,25 @@ async def review(context: Context, args: ReviewArgs) -> list[ReviewItem] | WorkV
         _require_commit(context, task_id, args["commit"], delivery.document.get("commit"))
         await _record(context, task_id, REVIEWED, findings)
     return work_view(context, task_id)
+
+
+def subject_of(context: Context, task_id: WorknodeId) -> str:
+    """Return what a decision on a task would be about."""
+    if breakdown.proposed(context, task_id):
+        return "breakdown"
+    if follow_ups.is_pending(context.node, task_id):
+        return "follow_up"
+    if file_requests.requested(context, task_id):
+        return "files"
+    return "goal" if judgement.takes_verdict(context, task_id) else "delivery"
+
+
+def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]:
+    backlog, store = context.node.tasks, context.node.replica.store
+    asking = (t for t in backlog.parked(Stage.NEEDS_ANSWER) if file_requests.requested(context, t))
+    for task in filter(context.can_see, (*backlog.parked(Stage.REVIEW), *asking)):
+        if root is None or root in lineage(store, task):
+            yield task
 
 
 async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
@@ -532,16 +568,21 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     is_pending = delivery is not None and not task_state.is_ended
     missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
     subtasks = breakdown.proposed(context, task_id)
+    about = subject_of(context, task_id)
+    if about in {"follow_up", "files"}:
+        name = QUESTION if about == "files" else "description"
+        result = read_fields(replica, task_id).register(NS_PLAIN, name)
     long_result, hold = node_of(result), delivery and delivery.hold
     return {
         **reference(replica, task_id),
         "stage": context.node.tasks.stage(task_id, context.node.now().wall_ms),
         "awaits": [_AWAITS[name] for name in sorted(missing)] or [_AWAITS[REVIEWED]],
-        "gates": [] if subtasks else [gate.name for gate in gates_of(context, task_id)],
+        "about": about,
+        "gates": [] if about != "delivery" else [gate.name for gate in gates_of(context, task_id)],
         "subtasks": breakdown.pending_views(context, subtasks),
         "by": document.get("by"),
         "commit": document.get("commit"),
-        "files": document.get("files") or [],
+        "files": document.get("files") or file_requests.requested(context, task_id),
         "result": result if isinstance(result, str) else None,
         "document": None if long_result is None else id_text(long_result),
         "held": hold.reason if hold and hold.missing else None,

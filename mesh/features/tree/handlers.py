@@ -39,9 +39,11 @@ from mesh.operations.context import Context
 from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
-from mesh.worknode.compose import create_writes, shared_key, update_writes
+from mesh.worknode import follow_ups
+from mesh.worknode.compose import Composed, create_writes, shared_key, update_writes
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
+from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged, marker_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
@@ -97,7 +99,14 @@ async def create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
     fields = changes_of(args, name_of(context), is_create=True).initial()
     key = None if args["key"] is None else shared_key(args["key"])
-    parent = context.subtree(args["under"])
+    if args["follow_up"] and (args["kind"] not in CLAIMABLE or not args["under"]):
+        raise UsageError("a follow-up is a task that another has found", hint="leave out --kind")
+    parent, after = context.subtree(args["under"]), [resolve(replica, t) for t in args["after"]]
+    if args["follow_up"]:
+        finder, parent = parent, follow_ups.folder_for(replica.store, parent)
+        # The key makes a later attempt that discovers the same work propose it only once.
+        key, after = key or shared_key(args["title"]), [*after, finder]
+        fields["discovered_from"] = [*fields.get("discovered_from", ()), id_text(finder)]
     composed = create_writes(
         parse_context(context),
         author=replica.author,
@@ -107,7 +116,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
         fields=fields,
         key=key,
         nonce=os.urandom(NONCE_BYTES) if key is None else None,
-        after=[resolve(replica, other) for other in args["after"]],
+        after=after,
     )
     writes: Sequence[Write] = composed.writes
     has_key = key is not None
@@ -117,6 +126,10 @@ async def create(context: Context, args: CreateArgs) -> Created:
         writes = exclusive_task_writes(
             composed, nearest_voters(replica.store, parent)[1], why, has_key=has_key
         )
+    writes = [*writes, *_goal_writes(replica.store, composed, parent, args)]
+    if args["follow_up"]:
+        folder = follow_ups.folder_writes(replica.store, finder)
+        writes = [*folder, *writes, follow_ups.proposal_write(composed.node)]
     # The same parent and key give the same id, so an existing item is returned unchanged.
     if existed := replica.store.exists(composed.node):
         # It may have been created a moment ago, and not be durable yet.
@@ -127,7 +140,19 @@ async def create(context: Context, args: CreateArgs) -> Created:
         reject_dependency_cycles(context, composed.writes, parent)
         await _submit_if_any(context, writes)
         _warn_if_hidden(context, composed.node)
+        if args["follow_up"]:
+            context.warn("it is a follow-up: it starts only once approved, and your task goes on")
     return {**context.response(composed.node), "existed": existed}
+
+
+def _goal_writes(store: Store, new: Composed, parent: WorknodeId, args: CreateArgs) -> list[Write]:
+    """Return the writes that make a new goal a judged one, if it is to be."""
+    is_goal = SetRegister(new.node, NS_PLAIN, BREAKDOWN, True) in new.writes
+    if args["judge"] and not is_goal:
+        raise UsageError("--judge applies only to a goal", hint="add --breakdown")
+    own = [SetRegister(new.node, NS_PLAIN, JUDGE, True)] if args["judge"] else []
+    is_wanted = is_goal and (args["judge"] or is_judged(store, parent))
+    return [*own, *marker_writes(store, new.node, is_wanted=is_wanted)]
 
 
 def reject_dependency_cycles(

@@ -284,6 +284,12 @@ _DONE: Final = Operation(
             ),
         ),
         _SUBTASKS,
+        Argument(
+            "met",
+            bytes_max=64,
+            is_cli_argument=False,
+            help="Find a goal met. The value is the `basis` in its brief, which names the work.",
+        ),
         Argument("claim_next", "flag", default=False, help="Also claim the next ready task."),
         _UNDER._replace(help="Claim the next task only from this subtree."),
         _SKILLS,
@@ -426,13 +432,16 @@ TASKS: Final = Family(
     ),
 )
 
+_GOALS_ON: Final = Argument(
+    "on", option="--on/--under", value="ITEM", help="The project or goal. Default: all."
+)
 BREAKDOWNS: Final = Family(
     "tasks",
     "Goals",
     (
         Operation(
             "breakdown_approval",
-            "mesh.features.tasks.breakdown:set_approval",
+            "mesh.features.tasks.approvals:set_approval",
             (
                 Argument(
                     "setting",
@@ -440,12 +449,7 @@ BREAKDOWNS: Final = Family(
                     choices=("on", "off"),
                     help="Turn the approval on or off. Without it, the setting is shown.",
                 ),
-                Argument(
-                    "on",
-                    option="--on/--under",
-                    value="ITEM",
-                    help="The project or goal. Default: all.",
-                ),
+                _GOALS_ON,
                 Argument("person", "flag", default=False, is_cli_argument=False),
             ),
             effect="write",
@@ -453,6 +457,28 @@ BREAKDOWNS: Final = Family(
             help="Show or set whether the breakdown of a goal waits for a person.",
             text="The nearest setting applies, and the default is `on`. With `off`, the first node "
             "that has the permission PLAN approves a valid breakdown.",
+            answer="`id, short, title, required`",
+            needs="PLAN and WRITE to set it",
+            errors=(MISSING, DENIED),
+        ),
+        Operation(
+            "breakdown_judge",
+            "mesh.features.tasks.judgement:set_judge",
+            (
+                Argument(
+                    "setting",
+                    place="SETTING",
+                    choices=("on", "off"),
+                    help="Turn the judge on or off. Without it, the setting is shown.",
+                ),
+                _GOALS_ON,
+                Argument("person", "flag", default=False, is_cli_argument=False),
+            ),
+            effect="write",
+            acts=True,
+            help="Show or set whether goals end with a judgement.",
+            text="The nearest setting applies, and the default is `off`. With `on`, an agent "
+            "checks the subtasks' combined result against the goal, and may propose more of them.",
             answer="`id, short, title, required`",
             needs="PLAN and WRITE to set it",
             errors=(MISSING, DENIED),
@@ -712,11 +738,13 @@ REVIEW: Final = Family(
             help="List the tasks in review, or approve or reject one.",
             text=(
                 "An approval applies only to the commit that was submitted. A rejection counts as "
-                "a failed attempt. Example: `mesh review 4ozx --reject 'Handle the empty list'`."
+                "a failed attempt. The same decides on a breakdown, a follow-up or a request for "
+                "files, and on whether a goal is met. Example: `mesh review 4ozx --reject 'Handle "
+                "the empty list'`."
             ),
             answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
-            "document, subtasks`; with a decision, the task",
-            needs="APPROVE and CLAIM for a decision; PLAN and WRITE for one on a breakdown",
+            "document, subtasks, about`; with a decision, the task",
+            needs="APPROVE and CLAIM to decide on a delivery; PLAN and WRITE for other decisions",
             errors=(MISSING, (5, "it is not in review"), DENIED),
             may="work",
             subtree=("node",),

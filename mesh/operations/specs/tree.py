@@ -118,10 +118,30 @@ _CREATE: Final = Operation(
             ),
         ),
         Argument(
+            "acceptance",
+            "texts",
+            default=(),
+            value="TEXT",
+            help="An acceptance criterion. Repeatable.",
+        ),
+        Argument(
+            "follow_up",
+            "flag",
+            default=False,
+            is_cli_argument=False,
+            help="Propose it as a follow-up of the task `under`, rather than add a subtask.",
+        ),
+        Argument(
             "breakdown",
             "flag",
             default=False,
             help="Make the task a goal, which `mesh work --agent` breaks down into subtasks.",
+        ),
+        Argument(
+            "judge",
+            "flag",
+            default=False,
+            help="With --breakdown: have an agent judge whether the goal is met, at the end.",
         ),
         Argument(
             "exclusive",

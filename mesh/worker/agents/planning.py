@@ -6,27 +6,16 @@ import json
 import os
 import re
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from string import Template
 from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up
 from mesh.worker.agents.prompt import fenced, render, section
-from mesh.worker.agents.reading import (
-    ReadingCheckout,
-    folder_notes,
-    remove_checkouts,
-    repository_at,
-)
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
-from mesh.worker.git.remote import Remote
-from mesh.worker.git.repository import Repository
-from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Assignment, Checkout, Client, Outcome, Report, Workspace
+from mesh.worker.protocols import Outcome, Report
 
 if TYPE_CHECKING:
     from mesh.features.tasks.breakdown import Planning
@@ -36,9 +25,11 @@ You are planning one goal of a shared backlog, unattended. Read the project, and
 down into subtasks for other agents. Do not implement anything.
 
 $task$acceptance$context$memory$files$prerequisites$log$rejected$workspace$finish""")
-_FINISH: Final = """\
+_OPENING: Final = """\
 End your final message with a short rationale and a JSON array of subtasks in a code block:
 
+"""
+_FORMAT: Final = """\
 ```json
 [
   {"ref": "parser", "title": "Parse prices", "description": "What to do, and where",
@@ -53,7 +44,8 @@ End your final message with a short rationale and a JSON array of subtasks in a 
 - `files` has git patterns for everything that the subtask may add, change or delete, including \
 tests and lock files. Any other change is refused.
 - Subtasks run in parallel unless `after` orders them. Order those that edit the same lines.
-$nesting
+"""
+_CLOSING: Final = """
 A person may review the breakdown. If you cannot make one, start your last paragraph with \
 `FAILED:` and the reason, or with `QUESTION:` and a question that only a person can decide."""
 _NESTING: Final = '- Mark a subtask that needs a breakdown of its own with `"breakdown": true`.\n'
@@ -97,63 +89,24 @@ def split_answer(answer: str) -> tuple[str, str]:
     return found, answer.strip()
 
 
-@frozen
-class PlanningWorkspace:
-    """
-    Gives a goal a throwaway checkout, and leaves other tasks to *others*; implements `Workspace`.
-
-    The checkout is of the target if there is a *remote*, and otherwise of `HEAD` in *folder*.
-    """
-
-    others: Workspace
-    folder: Path
-    remote: Remote | None
-
-    @property
-    def task_filter(self) -> Mapping[str, Any]:
-        return self.others.task_filter
-
-    @property
-    def begin_arguments(self) -> Mapping[str, Any]:
-        return self.others.begin_arguments
-
-    def tidy(self, client: Client) -> None:
-        self.others.tidy(client)
-        remove_checkouts(self.folder)
-
-    def prepare(self, assignment: Assignment) -> Checkout:
-        task: Mapping[str, Any] = assignment.task
-        client = assignment.client
-        if task["fields"].get("breakdown") is not True:
-            return self.others.prepare(assignment)
-        brief, repository = brief_of(assignment), repository_at(self.folder)
-        commit = self._commit(repository, assignment) if repository else None
-        job = Breakdown(
-            planning_prompt(task, brief, folder_notes(commit, self.folder)),
-            lambda text: client.call("breakdown_check", {"node": task["id"], "subtasks": text}),
-        )
-        return ReadingCheckout.open(job, repository, commit)
-
-    def _commit(self, repository: Repository, assignment: Assignment) -> str | None:
-        if self.remote is None:
-            return repository.resolve("HEAD")
-        try:
-            return self.remote.fetch(assignment.client)
-        except Unavailable:
-            return self.remote.known_tip()
-
-
 def planning_prompt(task: Mapping[str, Any], brief: Mapping[str, Any], notes: str = "") -> str:
     planning: Planning = brief["planning"]
-    finish = Template(_FINISH).substitute(nesting=_NESTING if planning["may_nest"] else "")
     return render(
         _TEMPLATE,
         task,
         brief,
         notes,
-        rejected=section("A breakdown that was rejected", _rejected(planning)),
-        finish=section("How to finish", [finish]),
+        rejected=rejected_section(planning),
+        finish=section("How to finish", [_OPENING + breakdown_format(planning) + _CLOSING]),
     )
+
+
+def breakdown_format(planning: Planning) -> str:
+    return _FORMAT + (_NESTING if planning["may_nest"] else "")
+
+
+def rejected_section(planning: Planning) -> str:
+    return section("A breakdown that was rejected", _rejected(planning))
 
 
 def _rejected(planning: Planning) -> list[str]:

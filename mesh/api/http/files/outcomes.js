@@ -2,6 +2,7 @@
 
 import { h } from './dom.js';
 import { sentence, time } from './format.js';
+import { markdown } from './markdown.js';
 
 /** The short name and the tone of each landing status. */
 const LANDINGS = {
@@ -14,12 +15,24 @@ const LANDINGS = {
 };
 const FLAG_TONES = { despite_cancellation: 'bad', check_failed: 'bad' };
 
+const DECIDED_IN_REVIEW = new Set(['review', 'held', 'follow_up', 'files', 'not_met']);
+
 /** Whether a cause needs a person, other than for a review, which has a list of its own. */
-export const isObstacle = ({ code, needs_person: needsPerson }) => needsPerson && code !== 'review' && code !== 'held';
+export const isObstacle = ({ code, needs_person: needsPerson }) => needsPerson && !DECIDED_IN_REVIEW.has(code);
+
+const VERDICT_TONES = { met: 'good', not_met: 'bad', not_judged: 'plain' };
 
 export const tag = (text, tone, title) => h('span.tag', { 'data-tone': tone, title }, text);
 
 export const landingTag = ({ status, summary }) => tag(...(LANDINGS[status] ?? [status, 'plain']), sentence(summary));
+
+export const verdictTag = ({ verdict, summary }) => tag(verdict.replace('_', ' '), VERDICT_TONES[verdict], sentence(summary));
+
+/** Whether a goal is met, with the evidence. */
+export const judgement = ({ verdict, summary, by, at, commit, evidence }) => h('section.callout', { 'data-key': 'judgement', 'data-tone': VERDICT_TONES[verdict] },
+  h('h3', {}, `Goal ${summary}`, commit && h('code.meta', {}, commit.slice(0, 10))),
+  by ? h('p.meta', {}, `${by}, `, time(at)) : h('p.meta', {}, 'Nobody has checked its present result against its criteria.'),
+  evidence && markdown(evidence));
 
 /** Counts by landing status, as text. */
 export const landingCounts = (landings) => Object.entries(landings)

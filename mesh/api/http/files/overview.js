@@ -8,7 +8,7 @@ import { answerForm } from './decisions.js';
 import { button, h } from './dom.js';
 import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
-import { flagList, isObstacle, landingCounts, landingTag, tag, waitText } from './outcomes.js';
+import { flagList, isObstacle, landingCounts, landingTag, tag, verdictTag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { background, perform, refresh, to, toTask } from './router.js';
 
@@ -18,6 +18,8 @@ const SHOWN_MAX = 10;
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
 const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', check_failed: 'Failing work on the target' };
+/** What a review is about, unless it is a delivery or a breakdown. */
+const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
 /** A longer absence starts a new visit. */
 const AWAY_MS = 30 * 60_000;
 const VISIT_KEY = 'mesh-visit';
@@ -70,6 +72,7 @@ export async function overview({ under, since }) {
         panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
         h('div.stack', {}, summary && [
           outcome('Done', 'done', summary.done, 'Nothing was finished in this period.', (task) => landed(summary.outcomes[task.id])),
+          notes('Goals', summary.goals, ({ judgement }) => h('div.tags', {}, verdictTag(judgement))),
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
           notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
@@ -120,7 +123,7 @@ function inbox(causes, questions, reviews, stuck, under) {
   const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
   const groups = [
     ['Obstacles', obstacles.filter((cause) => !isWorker(cause) && !isPull(cause)), causeItem],
-    ['Questions', questions, questionItem],
+    ['Questions', questions.filter(({ task }) => !reviews.some(({ id }) => id === task.id)), questionItem],
     ['Reviews', forPeople, reviewItem],
     ['Pull requests', obstacles.filter(isPull), pullItem],
     ['Conflicts', conflicted(under), conflictItem],
@@ -146,12 +149,13 @@ const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}
   [taskLink(task), h('span.meta', {}, `${by}, `, time(at))], null, markdown(text), answerForm(task.id));
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
-  [taskLink(task), h('span.meta', {}, task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
+  [taskLink(task), h('span.meta', {}, SUBJECTS[task.about] ?? task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
     task.subtasks.length > 0 && `, proposes ${plural(task.subtasks.length, 'subtask')}`)],
   [
     h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
-    button('', 'approve', 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
+    button('', 'approve', task.about === 'goal' ? 'Accept as met' : 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
   ],
+  task.about === 'files' && h('p.warn', {}, task.files.join(', ')),
   task.held && h('p.warn', {}, sentence(task.held)),
   task.result && h('p.summary', {}, excerpt(task.result)));
 

@@ -11,7 +11,7 @@ import { openForm } from './form.js';
 import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
-import { outcome, waitText } from './outcomes.js';
+import { judgement, outcome, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
@@ -25,6 +25,12 @@ const INSTANT = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/;
 /** Fields that have a place of their own, or that only record how the task is being processed. */
 const SHOWN_ELSEWHERE = new Set([...MERGED_FIELDS, 'title', 'status', 'priority', 'comments', 'depends_on', 'waived', 'blocks',
   'labels', 'delivered', 'attested', 'reviewed']);
+/** For decisions that are not on a delivery: the heading, both buttons, and the question of the text field. */
+const REQUESTS = {
+  goal: ['Goal not met: you decide', 'Accept as met', 'Plan again', 'What is missing?'],
+  follow_up: ['Proposed as a follow-up', 'Approve', 'Reject', 'Why is it not needed?'],
+  files: ['Its agent asks for more files', 'Grant', 'Refuse', 'What should it do instead?'],
+};
 let shownId;
 
 export async function showTask({ task: node, tab, attempt, log }) {
@@ -48,7 +54,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
     showAll(task.needed_by),
     task.children ? call('tree', { node, depth: 1, limit: RELATED_MAX + 1, answer: 'short' }) : [],
     task.stage ? call('file_list', { node }) : [],
-    task.stage === 'review' ? call('review', { node }) : [],
+    ['review', 'needs_answer'].includes(task.stage) ? call('review', { node }) : [],
   ]);
   // The user may have closed the sheet or opened something else meanwhile.
   if (sheet.dataset.form || route().task !== node || (shownId && !sheet.open)) return;
@@ -62,6 +68,7 @@ export async function showTask({ task: node, tab, attempt, log }) {
       decision(task, reviews.find(({ id }) => id === task.id)),
       waiting(task),
       outcome(task),
+      verdict(task, reviews.find(({ id }) => id === task.id)),
       tabs(task, files, tab, attempt, log)),
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
@@ -96,6 +103,11 @@ const topBar = ({ parent, path, short }) => h('div.top', {},
 function decision(task, review) {
   const callout = (title, ...content) => h('section.callout', { 'data-key': `decision ${task.stage}`, 'data-stage': task.stage },
     h('h3', {}, stageIcon(task.stage, { 'aria-hidden': 'true' }), title), content);
+  if (review?.about in REQUESTS) {
+    const [title, approve, reject, placeholder] = REQUESTS[review.about];
+    return callout(title, review.result && markdown(review.result), review.document && longResult(review.document),
+      composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id })], { node: task.id }));
+  }
   if (task.stage === 'needs_answer') {
     const open = task.questions.filter(({ answer }) => !answer);
     return open.length > 0 && callout(`${open[0].by} asks`, open.map(({ text }) => markdown(text)), answerForm(task.id));
@@ -106,7 +118,7 @@ function decision(task, review) {
   }
   if (!review) return null;
   const data = { node: task.id, ...(review.commit && { commit: review.commit }) };
-  return callout(review.awaits.includes('person') ? 'Waiting for your review' : 'Waiting for a validator',
+  return callout(task.judgement?.verdict === 'not_met' ? 'Goal not met: further subtasks are proposed' : review.awaits.includes('person') ? 'Waiting for your review' : 'Waiting for a validator',
     h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
     review.result && markdown(review.result),
@@ -116,9 +128,12 @@ function decision(task, review) {
       [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
 
+/** Whether a goal is met, unless `decision` shows the same text. */
+const verdict = (task, review) => task.judgement && !review && judgement(task.judgement);
+
 /** Why a task waits, unless `decision` or the properties say it. */
 function waiting({ wait, stage }) {
-  const isSaid = !wait || ['question', 'review', 'failed'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
+  const isSaid = !wait || ['question', 'review', 'failed', 'files', 'follow_up', 'not_met'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
   return !isSaid && h('section.callout', { 'data-key': 'wait', 'data-tone': wait.needs_person ? 'warn' : 'plain' },
     h('h3', {}, wait.needs_person ? 'Needs a person' : wait.code === 'checking' ? 'Landing' : 'Waiting', wait.since && h('span.meta', {}, 'began ', time(wait.since))),
     waitText(wait));

@@ -1,0 +1,74 @@
+"""Who may decide on what agents propose: breakdowns, follow-ups and requests for files."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN, NS_PLAN
+from capability.permissions import PLAN, WRITE
+from mesh.core.errors import Denied
+from mesh.core.writes import SetRegister
+from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.operations.args import BreakdownApprovalArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import lineage
+from mesh.worknode.names import WorknodeRef, reference
+from mesh.worknode.reading import read_fields
+from mesh.worknode.task import PAUSE
+from mesh.worknode.text import to_json
+
+#: A plain register with the files of a proposed subtask.
+FILES: Final = "_proposed_files"
+#: The pause of a proposed subtask. That of `mesh pause` has further keys.
+PROPOSAL_PAUSE: Final = {"by_status": False}
+#: A PLAN register of any item: whether breakdowns below it need a person's approval.
+_NEEDS_APPROVAL: Final = "_breakdown_approval"
+
+
+class ApprovalSetting(WorknodeRef):
+    """Whether the breakdowns in a subtree wait for a person, or whether its goals are judged."""
+
+    required: bool
+
+
+def proposed_files(replica: Replica, task: WorknodeId) -> list[str] | None:
+    """Return the files with which a task was proposed; None if no breakdown had it."""
+    stored = to_json(read_fields(replica, task).register(NS_PLAIN, FILES))
+    return [name for name in stored.split(",") if name] if isinstance(stored, str) else None
+
+
+def is_unapproved(replica: Replica, task: WorknodeId) -> bool:
+    """Return whether a subtask still has the pause with which it was proposed."""
+    return bool(to_json(read_fields(replica, task).register(NS_PLAIN, PAUSE)) == PROPOSAL_PAUSE)
+
+
+def may_decide(context: Context, item: WorknodeId) -> bool:
+    return permission_filter(context, PLAN | WRITE)(item)
+
+
+def require_planner(context: Context, item: WorknodeId, action: str) -> None:
+    if not may_decide(context, item):
+        raise Denied(
+            f"you need the permissions PLAN and WRITE to {action}",
+            hint="ask a member with the role `executive` or `coordinator` to do it",
+        )
+    if is_agent(context):
+        raise Denied(f"only a person can {action}", hint="use a terminal or the web UI: mesh ui")
+
+
+async def set_approval(context: Context, args: BreakdownApprovalArgs) -> ApprovalSetting:
+    """Show or set whether the breakdowns in a subtree wait for a person."""
+    replica = context.node.replica
+    item = context.subtree(args["on"])
+    if args["setting"] is not None:
+        require_planner(context, item, "change whether breakdowns need approval")
+        await context.submit([SetRegister(item, NS_PLAN, _NEEDS_APPROVAL, args["setting"] == "on")])
+    return {**reference(replica, item), "required": needs_approval(replica, item)}
+
+
+def needs_approval(replica: Replica, item: WorknodeId) -> bool:
+    path = lineage(replica.store, item)
+    settings = (read_fields(replica, above).register(NS_PLAN, _NEEDS_APPROVAL) for above in path)
+    return next((setting for setting in settings if isinstance(setting, bool)), True)

@@ -1,0 +1,93 @@
+"""The judge's answer, and the checkout in which it works."""
+
+from __future__ import annotations
+
+import json
+import random
+
+import pytest
+
+from mesh.worker.agents.jobs import Incomplete
+from mesh.worker.agents.judging import Judge
+from mesh.worker.agents.planning import Breakdown
+from mesh.worker.protocols import Outcome
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
+
+GAP = '```json\n[{"title": "Docs", "acceptance_criteria": "x", "files": ["README"]}]\n```'
+
+
+def read(answer, objection=None):
+    judging = {"basis": "b", "objection": objection}
+    return Judge(Breakdown("", lambda _: []), judging, "c" * 40).read(answer)
+
+
+def is_met(reading):
+    return not isinstance(reading, Incomplete) and "met" in reading.done_arguments
+
+
+def test_met_keeps_its_evidence_even_if_that_quotes_json():
+    reading = read('1. It prints:\n\n```\n{"title": "A"}\n```\n\n2. See a.py:3\n\nMET: Both hold.')
+    assert reading.done_arguments == {"met": "b", "commit": "c" * 40}
+    assert all(text in reading.text for text in ("Both hold", '{"title": "A"}', "a.py:3"))
+
+
+def test_further_subtasks_come_with_the_findings():
+    reading = read(f"1. Parsing: MET, see a.py\n2. The README is stale.\n\nNOT MET:\n\n{GAP}")
+    assert "README is stale" in reading.text
+    assert json.loads(reading.done_arguments["subtasks"])[0]["title"] == "Docs"
+
+
+@pytest.mark.parametrize(
+    "answer",
+    ["All good.", "DONE: judged", "MET:", "NOT MET: it crashes", f"MET: nearly\n\n{GAP}", "[]"],
+)
+def test_an_unclear_answer_is_asked_again_and_then_fails(answer):
+    reading = read(answer)
+    assert reading.reminder and reading.fallback.outcome is Outcome.TASK_FAILED
+
+
+def test_a_judge_may_ask_but_not_overrule_a_person():
+    assert read("MET: a\n\nQUESTION: Is b needed?").outcome is Outcome.NEEDS_ANSWER
+    assert isinstance(read("MET: It is fine.", objection="It crashes"), Incomplete)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_nothing_that_doubts_the_goal_reads_as_met(seed):
+    rng = random.Random(seed)
+    doubts = [GAP, GAP[8:-4], "NOT MET: b", "Criterion 2 is not met.", "FAILED: no compiler"]
+    for _ in range(100):
+        parts = ["MET: It works.", *rng.sample(["1. a.py:3", "I ran the tests.", "## Result"], 2)]
+        rng.shuffle(parts)
+        assert is_met(read("\n\n".join(parts)))
+        parts.insert(rng.randrange(4), rng.choice(doubts))
+        assert not is_met(read("\n\n".join(parts))), parts
+
+
+#: Plans two files, and finds the goal met only if its folder has both and is set up.
+AGENT = r"""
+case $(cat) in
+"You are planning"*) echo '[{"title": "a", "acceptance_criteria": "a", "files": ["a"]},
+  {"title": "b", "acceptance_criteria": "b", "files": ["b"]}]';;
+"You are judging"*) ls a b "$SET_UP" >&2 && echo 'MET: Both files are there.' || echo 'FAILED: no';;
+*) echo text > "$MESH_TASK_TITLE"; echo 'DONE: wrote it';;
+esac
+"""
+
+
+@pytest.mark.full
+@pytest.mark.integration
+@pytest.mark.parametrize("options", [("--worktree",), ("--land", "main", "--squash")])
+def test_the_judge_gets_the_combined_work_in_a_prepared_checkout(running, tmp_path, options):
+    folder = clone(make_origin(tmp_path), "app")
+    sh(folder, "echo installed >> .git/info/exclude")
+    running.ok("breakdown", "approval", "off")
+    goal = running.ok("create", "Both", "--breakdown", "--judge", "--acceptance", "a and b")["id"]
+    words = ("work", "--until-empty", *options, "--setup", "touch installed", "--no-sandbox")
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache"), "SET_UP": "installed"}
+    done = running.run(
+        *words, "--agent", "custom", "--", "sh", "-c", AGENT, cwd=folder, **variables
+    )
+    shown = running.run("show", goal).stdout
+    assert "goal      met" in shown and "Both files are there" in shown, (done, shown)
+    assert "the goal is met" in done.stdout + done.stderr
+    assert "goals" in running.run("report").stdout
