@@ -69,7 +69,9 @@ def run(machines: list[Machine], folder: Path) -> None:
         output.logs[machine.name] = machine.start(*arguments, folder=clones[machine])
 
     heading("3. anna states one goal. An agent breaks it down, and she approves.")
-    goal = anna.mesh("create", agent.GOAL, "--breakdown")["short"]
+    goal = anna.mesh(
+        "create", agent.GOAL, "--breakdown", "--judge", "--acceptance", agent.CRITERION
+    )["short"]
     output.wait(lambda: bool(anna.call("review", node=goal)), "no breakdown was proposed")
     subtasks = anna.call("review", node=goal)[0]["subtasks"]
     print(textwrap.indent("\n".join(subtask_lines(subtasks)), "     "))
@@ -79,16 +81,36 @@ def run(machines: list[Machine], folder: Path) -> None:
 
     heading("4. The agents work in parallel. Each change is reviewed, checked and merged.")
     victim = _kill_one(machines, tasks[agent.COMMAND], output)
+    _close_gap(anna, goal, output)
 
     def is_finished() -> bool:
         is_done = anna.call("show", node=goal)["stage"] == "done"
         return is_done and (clones[anna] / "calc.py").exists()
 
     output.wait(is_finished, "the goal was not completed")
+    if _show_verdict(anna, goal) != "met":
+        raise DemoFailed("the judge did not find the goal met")
     if agent.FINDING not in (anna.call("show", node=tasks[agent.EVALUATE])["failure"] or ""):
         raise DemoFailed("the reviewer did not reject the faulty change")
     wait_until_equal([machine for machine in machines if machine is not victim])
     _show_result(clones[anna])
+
+
+def _close_gap(anna: Machine, goal: str, output: _Output) -> None:
+    """Wait for the judge to find what the plan forgot, and approve the subtask that it proposes."""
+    output.wait(lambda: bool(anna.call("show", node=goal)["judgement"]), "no agent judged the goal")
+    heading("6. Every subtask has landed. A judge tries the result, finds a gap, and plans for it.")
+    if _show_verdict(anna, goal) != "not_met":
+        raise DemoFailed("the judge did not find the gap")
+    subtasks = anna.call("review", node=goal)[0]["subtasks"]
+    print(textwrap.indent("\n".join(subtask_lines(subtasks)), "     "))
+    anna.mesh("review", goal, "--approve")
+
+
+def _show_verdict(anna: Machine, goal: str) -> str:
+    judgement = anna.call("show", node=goal)["judgement"]
+    print(f"     {'judge':<7} {judgement['summary']}: {' '.join(judgement['evidence'].split())}")
+    return str(judgement["verdict"])
 
 
 def _kill_one(machines: list[Machine], task: str, output: _Output) -> Machine:
@@ -130,15 +152,13 @@ def _make_clones(machines: list[Machine], folder: Path) -> dict[Machine, Path]:
 
 
 def _show_result(clone: Path) -> None:
-    heading("6. The goal is done. The history of main has one checked merge for each subtask:")
+    heading("7. The goal is met. The history of main has one checked merge for each subtask:")
     git = Git(clone)
     print(textwrap.indent(git("log", "--graph", "--format=%h %s (%an)", "main"), "     "))
     merges = git("rev-list", "--count", "--first-parent", "--merges", "main")
-    if int(merges) != len(agent.PLAN):
-        raise DemoFailed(
-            f"expected one merge commit for each of {len(agent.PLAN)} tasks, found {merges}"
-        )
-    heading("7. The program and its tests:")
+    if int(merges) != (tasks := len(agent.PLAN | agent.GAP)):
+        raise DemoFailed(f"expected one merge commit for each of {tasks} tasks, found {merges}")
+    heading("8. The program and its tests:")
     for shown, command in (
         ("python calc.py 2 3 + 4 '*'", [sys.executable, "-B", "calc.py", "2", "3", "+", "4", "*"]),
         (_CHECK, [_CHECK]),

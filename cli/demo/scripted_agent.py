@@ -1,8 +1,8 @@
 """
 The demo's stand-in for a coding agent. It uses no model: its answers and its code are prepared.
 
-It runs with `--agent custom`, and plans, implements or reviews as its prompt asks. `DEMO_SIGNALS`
-names a folder by which it arranges the demo's conflict, and hangs only once.
+It runs with `--agent custom`, and plans, implements, reviews or judges as its prompt asks.
+`DEMO_SIGNALS` names a folder by which it arranges the demo's conflict, and hangs only once.
 """
 
 from __future__ import annotations
@@ -10,17 +10,21 @@ from __future__ import annotations
 import json
 import os
 import re
+import subprocess
 import sys
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
 GOAL: Final = "Build a postfix calculator"
+CRITERION: Final = "It has the operators +, -, * and /"
 TOKENS: Final = "Split expressions into tokens"
 OPERATORS: Final = "Add an operator table"
 EVALUATE: Final = "Evaluate postfix expressions"
 SUBTRACT: Final = "Support subtraction"
 MULTIPLY: Final = "Support multiplication"
+DIVIDE: Final = "Support division"
 COMMAND: Final = "Add a command line"
 DOCUMENT: Final = "Document the program"
 #: The signal that the command line is half written.
@@ -36,6 +40,8 @@ PLAN: Final = {
     MULTIPLY: ((OPERATORS,), "operators.py", "The table has *"),
     COMMAND: ((EVALUATE, MULTIPLY), "calc.py", "It prints the value of its arguments"),
 }
+#: What the plan forgets, and the judge adds.
+GAP: Final = {DIVIDE: ((), "operators.py", "The table has /")}
 FINDING: Final = "evaluate.py accepts `1 2`, but leftover numbers must be an error."
 
 _LEFTOVERS: Final = """\
@@ -88,6 +94,7 @@ _TESTS: Final = {
     EVALUATE: ("evaluate", 'evaluate("1 2 + 4 +")', 7),
     SUBTRACT: ("operators", 'OPERATORS["-"](5, 3)', 2),
     MULTIPLY: ("operators", 'OPERATORS["*"](5, 3)', 15),
+    DIVIDE: ("operators", 'OPERATORS["/"](6, 3)', 2),
     COMMAND: ("calc", 'main(["2", "3", "+", "4", "*"])', 20),
 }
 _RIVALS: Final = {SUBTRACT: ("-", "sub", MULTIPLY), MULTIPLY: ("*", "mul", SUBTRACT)}
@@ -96,17 +103,36 @@ _RIVALS: Final = {SUBTRACT: ("-", "sub", MULTIPLY), MULTIPLY: ("*", "mul", SUBTR
 def main() -> None:
     prompt, title = sys.stdin.read(), os.environ["MESH_TASK_TITLE"]
     if prompt.startswith("You are planning"):
-        subtasks = [
-            {"title": name, "after": after, "files": [file, "test_*"], "acceptance_criteria": text}
-            for name, (after, file, text) in PLAN.items()
-        ]
-        print(f"One subtask for each module and operator.\n\n```json\n{json.dumps(subtasks)}\n```")
+        print(f"One subtask for each module and operator.\n\n{_breakdown(PLAN)}")
+    elif prompt.startswith("You are judging"):
+        _judge()
     elif prompt.startswith("You are reviewing"):
         is_wrong = EVALUATE in title and "raise ValueError" not in Path("evaluate.py").read_text()
         print(f"REJECT: {FINDING}" if is_wrong else "APPROVE: It meets the criteria.")
     else:
         _implement(title, prompt, Path(os.environ["DEMO_SIGNALS"]))
-        print(f"DONE: {PLAN[title][2]}.")
+        print(f"DONE: {(PLAN | GAP)[title][2]}.")
+
+
+def _breakdown(plan: Mapping[str, tuple[tuple[str, ...], str, str]]) -> str:
+    subtasks = [
+        {"title": name, "after": after, "files": [file, "test_*"], "acceptance_criteria": text}
+        for name, (after, file, text) in plan.items()
+    ]
+    return f"```json\n{json.dumps(subtasks)}\n```"
+
+
+def _judge() -> None:
+    """Try each operator in the checkout, and conclude from what the program does."""
+    results = {}
+    for sign in "+-*/":
+        command = [sys.executable, "-B", "calc.py", "6", "3", sign]
+        results[sign] = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
+    print(
+        ", ".join(f"`6 3 {s}` gives {r.stdout.strip() or 'an error'}" for s, r in results.items())
+    )
+    is_met = not any(run.returncode for run in results.values())
+    print("\nMET: All four operators work." if is_met else f"\n{_breakdown(GAP)}")
 
 
 def _implement(title: str, prompt: str, signals: Path) -> None:
@@ -116,6 +142,9 @@ def _implement(title: str, prompt: str, signals: Path) -> None:
         return
     if title in _RIVALS:
         _add_operator(title, signals)
+    elif title == DIVIDE:
+        with Path("operators.py").open("a") as file:
+            file.write('OPERATORS["/"] = operator.truediv\n')
     elif title == COMMAND:
         _write_command(signals)
     elif title == EVALUATE and FINDING in prompt:
@@ -126,7 +155,11 @@ def _implement(title: str, prompt: str, signals: Path) -> None:
         Path(_FILES[title][0]).write_text(_FILES[title][1])
     if title in _TESTS:
         module, call, expected = _TESTS[title]
-        name = title.rpartition(" ")[2].lower() if title in _RIVALS else module
+        name = (
+            title.rpartition(" ")[2].lower()
+            if module == "operators" and title != OPERATORS
+            else module
+        )
         Path(f"test_{name}.py").write_text(
             f"import unittest\n\nimport {module}\n\n\nclass Test(unittest.TestCase):\n"
             f"    def test_{name}(self):\n        self.assertEqual({module}.{call}, {expected!r})\n"

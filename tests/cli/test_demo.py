@@ -29,14 +29,16 @@ def demo(folder: Path, **variables: str) -> str:
     return run.stdout
 
 
-def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_and_a_kill(tmp_path: Path) -> None:
+def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_a_kill_and_a_gap(tmp_path: Path) -> None:
     output = demo(tmp_path)
     for text in (
         "SCRIPTED",
         "merge conflict with main in operators.py",
         "leftover numbers must be an error",
         "is killed",
-        "Ran 6 tests",
+        "not met: `6 3 +` gives 9",
+        "met: All four operators work",
+        "Ran 7 tests",
     ):
         assert text in output
 
