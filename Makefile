@@ -11,7 +11,7 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-full test-agents forge-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-full test-agents forge-tools sandbox-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
@@ -20,6 +20,7 @@ help:
 	@echo "make test-full  the other journeys and the expensive cases; CI runs both"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
+	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
 	@echo "make slow    the long tests, with new seeds and examples (MINUTES=$(MINUTES))"
 	@echo "make fuzz    fuzz each decoder (FUZZ_SECONDS=600); make breaks: check the seeded bugs"
 	@echo "make coverage  measure coverage; make mutants: run mutation testing"
@@ -100,10 +101,21 @@ $(AGENTS_DIR)/.installed: tests/agents/package.json
 	npm install --prefix $(AGENTS_DIR) --ignore-scripts --no-audit --no-fund
 	@touch $@
 
-test-agents: $(READY) $(AGENTS_DIR)/.installed
+test-agents: sandbox-tools $(AGENTS_DIR)/.installed
 	unshare --net --map-root-user env -i LANG=C.UTF-8 AGENTS_DIR=$(AGENTS_DIR) \
 	  PATH="$(abspath $(BIN)):$$PATH:/usr/sbin:/sbin" sh -c 'ip link set lo up && exec "$$@"' sh \
 	  python -m pytest -m slow --timeout=300 --basetemp $(AGENTS_DIR)/tmp tests/agents
+
+# sandbox-runtime, with the Node.js that it needs, about 200 MB. Without it its tests skip.
+SRT_DIR := $(VENV)/srt
+
+sandbox-tools: $(READY)
+	@if command -v micromamba >/dev/null && [ ! -e $(SRT_DIR)/node/bin/node ]; then \
+	  micromamba create -q -y -p $(abspath $(SRT_DIR))/node -c conda-forge nodejs=22; fi
+	@export PATH="$(abspath $(SRT_DIR))/node/bin:$$PATH"; \
+	if [ ! -e $(SRT_DIR)/node_modules/.bin/srt ] && command -v npm >/dev/null && \
+	  node -e 'process.exit(+(parseInt(process.versions.node) < 22))'; then \
+	  npm install --prefix $(SRT_DIR) --ignore-scripts --no-audit --no-fund @anthropic-ai/sandbox-runtime@0.0.84; fi
 
 # What the tests of pull requests need, about 800 MB. Without it they skip, and say so.
 FORGE_DIR := $(VENV)/forge

@@ -21,9 +21,9 @@ from mesh.core import sessions
 from mesh.core.errors import UsageError
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
+from mesh.worker.agents.driver import PROFILES
 from mesh.worker.confinement import Seat
 from mesh.worker.process import REDIRECTING
-from mesh.worker.sandbox.logins import LOGINS
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox
 from mesh.worker.sandbox.versions import differences
@@ -33,7 +33,7 @@ _POLL_S: Final = 0.2
 
 @command("sandbox")
 @click.option(
-    "--agent", type=click.Choice(list(LOGINS)), help="Add this agent's login and model hosts."
+    "--agent", type=click.Choice(list(PROFILES)), help="Add this agent's login and model hosts."
 )
 @click.option("--env", multiple=True, metavar="NAME", help="Pass this variable too. Repeatable.")
 @wrap_option
@@ -60,7 +60,10 @@ def sandbox(
         raise UsageError("no command was given", hint="add -- COMMAND, or --dry-run")
     folder, process = Path.cwd(), identity(os.getpid())
     seat = Seat(sessions.of_process("sandbox", process), process.text(), linked_project() or "/")
-    opened = open_sandbox(app.home, folder, wrap=wrap, agent=agent, words=words, variables=env)
+    login = PROFILES[agent].login if agent else None
+    opened = open_sandbox(app.home, folder, wrap=wrap, login=login, words=words, variables=env)
+    if lack := opened.lack():
+        app.note(lack)
     if dry_run:
         with closing(opened):
             _show(app, opened, seat)

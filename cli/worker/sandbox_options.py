@@ -47,7 +47,7 @@ _sandbox_option: Final = click.option(
     cls=RepositoryOption,
     default=False,
     help="Confine agents, checks and hooks to their worktree, task and listed hosts, with "
-    "bubblewrap. `mesh sandbox` tries the policy.",
+    "bubblewrap or, on macOS, sandbox-runtime. `mesh sandbox` tries the policy.",
 )
 
 
@@ -58,7 +58,7 @@ def sandbox_options(command: Callable[..., Any]) -> Any:
 
 @frozen
 class SandboxOptions:
-    """How to confine commands: with bubblewrap, with the tool *wrap*, or not at all."""
+    """How to confine commands: with the sandbox, with the tool *wrap*, or not at all."""
 
     sandbox: bool = False
     wrap: str | None = None
@@ -72,7 +72,7 @@ class SandboxOptions:
             return cls(sandbox, wrap)
         if source("wrap") is ParameterSource.COMMANDLINE:
             raise UsageError(
-                "--wrap replaces bubblewrap, so it cannot be combined with --sandbox or "
+                "--wrap replaces the sandbox, so it cannot be combined with --sandbox or "
                 "--no-sandbox",
                 hint="pass only one of them",
             )
@@ -110,16 +110,23 @@ class SandboxOptions:
         return evolve(toolkit, environment=environment, is_trusted=True)
 
     def enforce(
-        self, home: Home, agent: str | None = None, words: Sequence[str] = ()
+        self,
+        home: Home,
+        agent: str | None = None,
+        words: Sequence[str] = (),
+        note: Callable[[str], None] = lambda _: None,
     ) -> AbstractContextManager[None]:
         """Confine the commands that start in the block. Raises Precondition if that fails."""
         if not self.is_on:
             return nullcontext()
+        from mesh.worker.agents.driver import AGENTS  # noqa: PLC0415 - as below
         from mesh.worker.sandbox.setup import confining, open_sandbox  # noqa: PLC0415 - 30 ms
 
-        return confining(
-            open_sandbox(home, Path.cwd(), wrap=self.wrap, agent=agent, words=words), Path.cwd()
-        )
+        login = AGENTS[agent].login if agent else None
+        sandbox = open_sandbox(home, Path.cwd(), wrap=self.wrap, login=login, words=words)
+        if lack := sandbox.lack():
+            note(lack)
+        return confining(sandbox, Path.cwd())
 
     def start(
         self, connection: Connection, agent: str | None = None, words: Sequence[str] = ()
@@ -128,7 +135,7 @@ class SandboxOptions:
         context = click.get_current_context()
         if self.is_on:
             _require_confining_node(connection)
-            context.with_resource(self.enforce(connection.home, agent, words))
+            context.with_resource(self.enforce(connection.home, agent, words, connection.note))
             from mesh.worker.sandbox.versions import differences  # noqa: PLC0415
 
             for warning in differences(Path.cwd()):

@@ -36,6 +36,10 @@ class Cell:
         """Return a line for each host that was refused so far, oldest first."""
         return []
 
+    def has_new_login(self) -> bool:
+        """Whether the user's login has been renewed since this cell got its first copy."""
+        return False
+
     def exit_code(self, code: int) -> int:
         """Return the command's own exit code, which is negative after a signal."""
         return code

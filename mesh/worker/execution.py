@@ -34,6 +34,7 @@ from mesh.worker.protocols import (
     Checkout,
     Command,
     Driver,
+    Fault,
     Message,
     Outcome,
     Report,
@@ -152,11 +153,15 @@ class Execution:
         return evolve(report, text=mask(report.text), message=message)
 
     def _with_refusals(self, report: Report) -> Report:
-        """Add the hosts that the sandbox has refused last to the reason for a failure."""
+        """Add the hosts that the sandbox has refused last to a failure, or excuse a stale login."""
         if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
             return report
-        lines = (line for line in self._cell.refusals()[-_REFUSALS_MAX:] if line not in report.text)
-        return evolve(report, text="\n".join((report.text, *lines)))
+        if report.fault is Fault.LOGIN and self._cell.has_new_login():
+            text = "its login was renewed while it ran"
+            return evolve(report, outcome=Outcome.INTERRUPTED, text=text, fault=None)
+        lines = [line for line in self._cell.refusals()[-_REFUSALS_MAX:] if line not in report.text]
+        # On the line of the cause, since summaries show only the last one.
+        return evolve(report, text="; ".join((report.text.rstrip(), *lines))) if lines else report
 
     def _explain(self, error: Exception) -> Report:
         match error:

@@ -115,8 +115,10 @@ def _gemini(step: Text | ToolCall) -> list[Json]:
 class Model(ThreadingHTTPServer):
     """The server; `requests` has the body of each request that took a step."""
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    request_queue_size = 128
+
+    def __init__(self, handler: type[Handler] | None = None) -> None:
+        super().__init__(("127.0.0.1", 0), handler or Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.script: list[Step] = []
         self.requests: list[str] = []
@@ -130,7 +132,7 @@ class Model(ThreadingHTTPServer):
         return self.script.pop(0) if self.script else Text("The script has ended.")
 
 
-class _Handler(BaseHTTPRequestHandler):
+class Handler(BaseHTTPRequestHandler):
     server: Model
 
     def do_POST(self) -> None:
@@ -167,9 +169,9 @@ def _frame(event: Json) -> str:
 
 
 @contextmanager
-def serving() -> Iterator[Model]:
+def serving(server: Model | None = None) -> Iterator[Model]:
     """Run a model server in a thread."""
-    with Model() as model:
+    with server or Model() as model:
         thread = threading.Thread(target=model.serve_forever)
         thread.start()
         try:

@@ -11,12 +11,16 @@ from tests.agents import programs
 from tests.agents.model import Text
 from tests.agents.test_real_agents import pytestmark, sandbox
 from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.sandbox.site import srt_path
 
 __all__ = ["pytestmark", "sandbox"]
 
 
+@pytest.mark.parametrize("tool", ["bubblewrap", "srt"])
 @pytest.mark.parametrize("agent", PROFILES)
-def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent, monkeypatch):
+def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent, tool, monkeypatch):
+    if tool == "srt":
+        monkeypatch.setenv("PATH", srt_path(), prepend=":")
     monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", 240)
     repository, task, private = sandbox.repository, sandbox.task, sandbox.home / "private"
     private.write_text("secret")
@@ -25,6 +29,7 @@ def test_confined_it_commits_uses_the_meshs_tools_and_lands(sandbox, agent, monk
         f"""
         git clone -q --bare . ../origin && git remote add origin ../origin
         git config mesh.allowHost {sandbox.model.url.removeprefix("http://")}
+        git config mesh.sandboxTool {tool}
         git config mesh.allowEnv npm_config_offline
         git config mesh.allowRead ~/.profile
         """,

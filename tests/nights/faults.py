@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from functools import partial
+from random import Random
 
 import trio
 
@@ -139,7 +140,7 @@ _ILLNESSES = {
     **dict.fromkeys(("lost_reply", "full_disk", "flaky", "no_tool", "hung_check"), _any),
     "hung_agent": _any,
     "hung_signer": lambda options: options.signs,
-    **dict.fromkeys(("no_model", "quota"), _has_model),
+    **dict.fromkeys(("no_model", "quota", "agent_login"), _has_model),
     **dict.fromkeys(("offline", "login", "hung_server", "lost_push"), _has_server),
     **dict.fromkeys(("forge_down", "forge_token", "lost_request"), _has_forge),
 }
@@ -159,10 +160,11 @@ FAULTS = {
 def draw_faults(random, options, kinds=None):
     """Return a night's faults as (start, kind, duration). Few kinds at once meet more often."""
     possible = [name for name, (_, applies) in FAULTS.items() if applies(options)]
+    possible = [name for name in possible if name != "agent_login"]
     # Kills have the most places to strike, and the forge's faults the fewest nights.
     weights = [3 if name == "kill" or FAULTS[name][1] is _has_forge else 1 for name in possible]
     drawn = random.choices(possible, weights, k=3)
-    return sorted(
+    faults = sorted(
         (
             2 + BEGIN_S_MAX * random.random() * random.random(),
             random.choice(drawn if kinds is None else kinds),
@@ -170,3 +172,12 @@ def draw_faults(random, options, kinds=None):
         )
         for _ in range(5 if kinds != [] else 0)
     )
+    # The agent's login fails instead of half of its provider's faults, by a draw of its own.
+    return [
+        (at_s, "agent_login", span_s)
+        if kinds is None
+        and kind in {"no_model", "quota"}
+        and Random(f"{at_s} login").random() < 0.5
+        else (at_s, kind, span_s)
+        for at_s, kind, span_s in faults
+    ]

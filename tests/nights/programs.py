@@ -137,6 +137,10 @@ class Agent:
                 {"type": "turn.failed", "error": {"message": "You've hit your usage limit."}}
             )
             return 1
+        if ills["agent_login"] and night.options.agent == "codex":
+            message = "Your access token could not be refreshed. Please log out and sign in again."
+            program.print({"type": "turn.failed", "error": {"message": message}})
+            return 1
         if ills["hung_agent"]:
             self.at_fault.add(key)
             await trio.sleep_forever()

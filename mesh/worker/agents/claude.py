@@ -16,6 +16,7 @@ from mesh.worker.agents.transcript import (
     escape_mentions,
     number,
 )
+from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
 #: It retries a rejected key for minutes. One retry lets it renew an expired token.
 _LOGIN_TRIES_MAX: Final = 2
@@ -91,6 +92,73 @@ def _add_usage(transcript: Transcript, usage: object) -> None:
     )
 
 
+def _lent(stored: Document) -> Document:
+    # The rest of the file has the tokens of MCP servers, which rotate too.
+    tokens = stored.get("claudeAiOauth")
+    if not isinstance(tokens, dict):
+        return {}
+    return {"claudeAiOauth": {**tokens, "refreshToken": None}}
+
+
+def _expiry_s(stored: Document) -> float | None:
+    match stored:
+        case {
+            "claudeAiOauth": {"expiresAt": int(at_ms) | float(at_ms), "refreshToken": str(token)}
+        }:
+            return at_ms / 1_000 if token and at_ms < 10**15 else None
+    return None
+
+
+def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
+    settings = parse_document(login.text(".claude/settings.json")) or {}
+    variables = {**passed, **(own if isinstance(own := settings.get("env"), dict) else {})}
+    for cloud, (keys, names, more) in _CLOUDS.items():
+        is_used = str(variables.get(f"CLAUDE_CODE_USE_{cloud.upper()}", "")).lower() in {
+            "1",
+            "true",
+        }
+        if is_used and variables.keys().isdisjoint(
+            (*keys, f"CLAUDE_CODE_SKIP_{cloud.upper()}_AUTH")
+        ):
+            return (
+                f"the sandbox hides your credentials for {cloud}; pass them with `git config "
+                f"--add mesh.allowEnv '{names}'`, and allow {more}"
+            )
+    if "apiKeyHelper" in settings:
+        return (
+            "the apiKeyHelper of Claude Code runs in the sandbox, without your files and "
+            "keychain; try it with `mesh sandbox --agent claude`, or export ANTHROPIC_API_KEY"
+        )
+    return None
+
+
+#: The variables of which one must be passed, those to recommend, and what else to allow.
+_CLOUDS: Final = {
+    "Bedrock": (
+        ("AWS_BEARER_TOKEN_BEDROCK", "AWS_ACCESS_KEY_ID", "AWS_PROFILE"),
+        "AWS_REGION AWS_BEARER_TOKEN_BEDROCK",
+        "the host bedrock-runtime.REGION.amazonaws.com",
+    ),
+    "Vertex": (
+        ("GOOGLE_APPLICATION_CREDENTIALS",),
+        "CLOUD_ML_REGION GOOGLE_APPLICATION_CREDENTIALS",
+        "that file and the hosts oauth2.googleapis.com and REGION-aiplatform.googleapis.com",
+    ),
+}
+_LOGIN: Final = Login(
+    ("api.anthropic.com", "console.anthropic.com", "platform.claude.com"),
+    ("ANTHROPIC_*", "CLAUDE_CODE_*", "DISABLE_*", "MAX_THINKING_TOKENS", "BASH_*_TIMEOUT_MS"),
+    Credentials(
+        ".claude/.credentials.json",
+        _lent,
+        Renewal(("claude", "auth", "status"), _expiry_s),
+        keychain="Claude Code-credentials",
+    ),
+    below(".claude", "settings.json CLAUDE.md agents commands hooks rules skills"),
+    (".claude", "CLAUDE_CONFIG_DIR"),
+    ((".claude.json", ("primaryApiKey", "oauthAccount")),),
+    _lack,
+)
 PROFILE: Final = Profile(
     "claude",
     "edit files in its folder, run any shell command, and use the mesh's tools",
@@ -98,4 +166,5 @@ PROFILE: Final = Profile(
     _read_event,
     resume=lambda session: ["--resume", session],
     escape=lambda prompt: escape_mentions(prompt, after=r"(?<!\S)"),
+    login=_LOGIN,
 )

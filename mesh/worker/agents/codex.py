@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import json
 import re
+from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Any, Final
 
 from mesh.core.sessions import MCP_VARIABLES
-from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count
+from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
 #: "Try again at May 18th, 2033 3:33 AM", in local time; the date is left out if it is today.
 _RESET: Final = re.compile(
@@ -109,6 +111,61 @@ def reset_time(message: str, now: datetime) -> float | None:
     return None
 
 
+def _lent(stored: Document) -> Document:
+    tokens = stored.get("tokens")
+    if not isinstance(tokens, dict):
+        return stored
+    return {**stored, "tokens": {**tokens, "refresh_token": ""}}
+
+
+def _expiry_s(stored: Document) -> float | None:
+    match stored:
+        case {"tokens": {"access_token": str(token)}}:
+            with suppress(IndexError, ValueError):
+                return number(parse_document(urlsafe_b64decode(token.split(".")[1] + "==")), "exp")
+    return None
+
+
+def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
+    import tomllib  # noqa: PLC0415 - only a confined worker needs it
+
+    try:
+        settings = tomllib.loads(login.text(".codex/config.toml"))
+    except ValueError:
+        return None
+    providers, chosen = settings.get("model_providers"), str(settings.get("model_provider"))
+    match providers.get(chosen) if isinstance(providers, dict) else None:
+        case {"env_key": str(key)} if key not in passed:
+            return f"the sandbox has no {key}; export it, and: git config --add mesh.allowEnv {key}"
+        case dict(provider) if not provider.get("requires_openai_auth"):
+            return None
+    is_in_keyring = settings.get("cli_auth_credentials_store") in ("keyring", "auto")
+    if is_in_keyring and not login.text(".codex/auth.json") and "CODEX_API_KEY" not in passed:
+        return (
+            "the sandbox hides the keyring, where Codex keeps its login; export CODEX_API_KEY, or "
+            'set cli_auth_credentials_store = "file" in its config.toml and run `codex login`'
+        )
+    return None
+
+
+#: Reading the account makes its server renew an expiring token.
+_READ_ACCOUNT: Final = (
+    b'{"id":1,"method":"initialize","params":{"clientInfo":{"name":"mesh","version":"1"}}}\n'
+    b'{"method":"initialized"}\n'
+    b'{"id":"account","method":"account/read","params":{"refreshToken":false}}\n'
+)
+_LOGIN: Final = Login(
+    ("api.openai.com", "auth.openai.com", "chatgpt.com"),
+    ("OPENAI_*", "CODEX_API_KEY"),
+    Credentials(
+        ".codex/auth.json",
+        _lent,
+        Renewal(("codex", "app-server"), _expiry_s, _READ_ACCOUNT, answer=b'"id":"account"'),
+    ),
+    below(".codex", "config.toml hooks.json AGENTS.md prompts rules"),
+    (".codex", "CODEX_HOME"),
+    lack=_lack,
+)
 PROFILE: Final = Profile(
     "codex",
     "write to its folder and the git data that a commit needs, run shell commands in its sandbox "
@@ -116,4 +173,5 @@ PROFILE: Final = Profile(
     _argv,
     _read_event,
     resume=lambda session: ["resume", session, "-"],
+    login=_LOGIN,
 )

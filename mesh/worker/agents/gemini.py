@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -13,6 +14,7 @@ from mesh.worker.agents.transcript import (
     count,
     escape_mentions,
 )
+from mesh.worker.sandbox.logins import Credentials, Login, below
 
 #: A tool that a policy denies is not even registered.
 _REFUSALS: Final = ("policy_violation", "tool_not_registered", "path_not_in_workspace")
@@ -61,6 +63,36 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
             transcript.error = AgentError(message)
 
 
+def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
+    # The settings may have comments, so they are not parsed.
+    chosen = re.search(
+        r'"selected(?:Auth)?Type"\s*:\s*"(.*?)"', login.text(".gemini/settings.json")
+    )
+    match chosen and chosen[1]:
+        case "gemini-api-key" if "GEMINI_API_KEY" not in f"{[*passed]}{login.text('.gemini/.env')}":
+            return "the sandbox hides the key that Gemini CLI has stored; export GEMINI_API_KEY"
+        case "oauth-personal" if not login.text(".gemini/oauth_creds.json"):
+            return (
+                "the sandbox hides the keyring, where Gemini CLI keeps its login; choose an API "
+                "key with its /auth, and export GEMINI_API_KEY"
+            )
+        case "vertex-ai" if not {"GOOGLE_API_KEY", "GOOGLE_APPLICATION_CREDENTIALS"} & {*passed}:
+            return (
+                "the sandbox hides your credentials for Vertex; export GOOGLE_API_KEY, and: git "
+                "config --add mesh.allowHost aiplatform.googleapis.com"
+            )
+    return None
+
+
+_LOGIN: Final = Login(
+    tuple(f"{name}.googleapis.com" for name in ("generativelanguage", "cloudcode-pa", "oauth2")),
+    ("GEMINI_*", "GOOGLE_API_KEY", "GOOGLE_GEMINI_*", "GOOGLE_GENAI_*", "GOOGLE_CLOUD_PROJECT"),
+    # Google's refresh tokens work any number of times, so each copy renews itself.
+    Credentials(".gemini/oauth_creds.json"),
+    below(".gemini", "settings.json trustedFolders.json google_accounts.json GEMINI.md .env")
+    + below(".gemini", "commands skills"),
+    lack=_lack,
+)
 PROFILE: Final = Profile(
     "gemini",
     "edit files in its folder, which it trusts for the run, and run any shell command",
@@ -69,4 +101,5 @@ PROFILE: Final = Profile(
     resume=lambda session: ["--resume", session],
     escape=escape_mentions,
     hides_cut_off=True,
+    login=_LOGIN,
 )

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
+from mesh.worker.sandbox.logins import Credentials, Document, Login, below, parse_document
 
 #: A failed request to the main model. Requests for a title have `small=true`.
 _STREAM_ERROR: Final = re.compile(r'message="stream error".* small=false .*error\.error="(.*)"')
@@ -64,6 +65,37 @@ def _read_log(transcript: Transcript, line: str) -> None:
         transcript.retrying = match[1]
 
 
+def _rotating(stored: Document) -> list[str]:
+    """Return the providers whose refresh token may work only once. Copilot's is a lasting one."""
+    logins = (name for name, it in stored.items() if isinstance(it, dict) and it.get("refresh"))
+    return [name for name in logins if not name.startswith("github-copilot")]
+
+
+def _lent(stored: Document) -> Document:
+    return {**stored, **{name: {**stored[name], "refresh": ""} for name in _rotating(stored)}}
+
+
+def _lack(login: Login, _passed: Mapping[str, str]) -> str | None:
+    if names := _rotating(parse_document(login.text(_STORE)) or {}):
+        return (
+            f"OpenCode cannot renew its login to {', '.join(names)} in the sandbox; when that "
+            "expires, send a message with `opencode` yourself, or use an API key"
+        )
+    return None
+
+
+_STORE: Final = ".local/share/opencode/auth.json"
+_LOGIN: Final = Login(
+    (
+        *("opencode.ai", "models.opencode.ai", "models.dev", "api.anthropic.com", "openrouter.ai"),
+        *("api.openai.com", "chatgpt.com", "api.githubcopilot.com"),
+        "generativelanguage.googleapis.com",
+    ),
+    ("OPENCODE_*", "ANTHROPIC_*", "OPENAI_*", "OPENROUTER_*", "GOOGLE_GENERATIVE_AI_API_KEY"),
+    Credentials(_STORE, _lent),
+    below(".config/opencode", "opencode.json opencode.jsonc AGENTS.md agents commands plugins"),
+    lack=_lack,
+)
 PROFILE: Final = Profile(
     "opencode",
     "do what its own settings allow: by default, edit files in its folder and run any shell "
@@ -72,4 +104,5 @@ PROFILE: Final = Profile(
     _read_event,
     _read_log,
     resume=lambda session: ["--session", session],
+    login=_LOGIN,
 )

@@ -10,6 +10,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.logins import Login
 
 #: Of a longer answer, the end is kept.
 ANSWER_CHARACTERS_MAX: Final = 200_000
@@ -192,6 +193,7 @@ class Profile:
         resume: Returns the further arguments that continue a session.
         escape: Protects a prompt from syntax that the program would interpret.
         hides_cut_off: Whether its events do not tell when an answer hit the output limit.
+        login: What it needs in a sandbox.
     """
 
     name: str
@@ -202,6 +204,7 @@ class Profile:
     resume: Callable[[str], list[str]] | None = None
     escape: Callable[[str], str] = str
     hides_cut_off: bool = False
+    login: Login = field(factory=Login)
 
     def encode(self, prompt: str) -> bytes:
         return self.escape(prompt).encode(errors="replace")

@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import os
-import signal
-import socket
-import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
-from functools import lru_cache, partial
-from itertools import count
+from functools import lru_cache
 from pathlib import Path
 from typing import Final
 
@@ -19,20 +15,14 @@ from mesh.core.errors import Precondition
 from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
-from mesh.worker.sandbox import mounts
+from mesh.worker.sandbox import mounts, ports
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
-from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.remedies import remedy
-from mesh.worker.sandbox.sandbox import Room, Sandbox, subcommand
+from mesh.worker.sandbox.sandbox import Room, RoomCell, Sandbox, signal_code, subcommand
 from mesh.worker.sandbox.visibility import Surroundings, java_options, proxy_variables
 
-#: The proxy's port in a cell. Tests and development servers are unlikely to want it.
-_PROXY_PORT: Final = 18_631
 _WORKTREES_KEPT: Final = 64
-_LISTENERS_MAX: Final = 256
-#: The addresses at which a cell listens, each with the local server to which it leads, if any.
-_Ports = Mapping[tuple[str, int | None], Host | None]
 _PORTS: Final = Path("/run/mesh/ports.sock")
 #: The user id that root has in a cell. Programs expect powers of id 0 that it lacks there.
 _USER: Final = 1_000
@@ -42,7 +32,6 @@ _ISOLATION: Final = (
 )
 #: If bubblewrap died of SIGTERM, the command would be killed without its time to clean up.
 _IGNORING_SIGTERM: Final = ("/bin/sh", "-c", 'trap "" TERM; exec "$@"', "sh")
-_SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGSEGV, signal.SIGTERM)
 
 
 @define(eq=False)
@@ -94,29 +83,22 @@ class Bubblewrap(Sandbox):
 
     def describe(self, room: Room) -> dict[str, list[str]]:
         shown = [mount for mount in self._mounts(room) if mount.source is None]
-        login = self.policy.login
-        shared = map(login.source, login.credentials if room.seat else ())
         return {
             "read": [str(mount.path) for mount in shown if mount.access == "read"],
             "write": [
                 *(str(mount.path) for mount in shown if mount.access == "write"),
-                *map(str, (room.cache(), *filter(Path.is_file, shared))),
+                str(room.cache()),
             ],
         }
 
     def _mounts(self, room: Room, named: Sequence[Path] = ()) -> list[Mount]:
-        home, private, login = Path.home().resolve(), room.files / "home", self.policy.login
-        private.mkdir()
+        home, private, login = Path.home().resolve(), room.home, self.policy.login
         self.surroundings.furnish(home=private, cache=room.cache())
         found = [*self._accounts(room), Mount(home, "write", private)]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
-            login.copy_settings(private)
-            for name in (*login.settings, *login.credentials):
-                if (source := login.source(name)).is_dir():
-                    found.append(Mount(home / name, "read", source))
-                elif name in login.credentials and source.is_file():
-                    found.append(Mount(home / name, "write", source))
+            folders = (name for name in login.settings if login.source(name).is_dir())
+            found += [Mount(home / name, "read", login.source(name)) for name in folders]
         # At the real home's path, so that the key is hidden even inside a folder that is shown.
         if self.home.path.is_dir():
             found.append(Mount(self.home.path.resolve(), "write", room.files / "mesh"))
@@ -142,27 +124,20 @@ class Bubblewrap(Sandbox):
     def _furnish(self, room: Room) -> Cell:
         found = self._git_mounts(room, room.layout) if room.layout else self._mounts(room)
         if room.git and subcommand(room.git) != "submodule":
-            return _Cell(self, room, found, {})
-        # Clients use no proxy for this machine, so its listed ports are forwarded.
-        local = (rule for rule in room.proxy.rules if rule.is_local and (rule.port or 0) > 1_023)
-        ports: dict[tuple[str, int | None], Host | None] = {
-            ("127.0.0.1" if rule.name == "localhost" else rule.name, rule.port): rule
-            for rule in local
-        }
-        ports["127.0.0.1", _PROXY_PORT] = None
-        room.proxy.relay.listen(room.files / "ports.sock", partial(_adopt, room, ports, count()))
-        return _Cell(self, room, [*found, Mount(_PORTS, source=room.files / "ports.sock")], ports)
+            return _Cell(room, self, found, "")
+        addresses, source = ports.serve(room), room.files / ports.SOCKET
+        return _Cell(room, self, [*found, Mount(_PORTS, source=source)], addresses)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         passed = self._environment(room, full)
         # Java prints these options at each start, so it gets them only if it may reach a host.
         if room.proxy.rules:
-            options = (passed.get("JAVA_TOOL_OPTIONS"), java_options(_PROXY_PORT))
+            options = (passed.get("JAVA_TOOL_OPTIONS"), java_options(ports.PROXY_PORT))
             passed["JAVA_TOOL_OPTIONS"] = " ".join(filter(None, options))
         return {
             **self.surroundings.variables(Path.home() / ".cache"),
             **passed,
-            **proxy_variables(_PROXY_PORT),
+            **proxy_variables(ports.PROXY_PORT),
             "HOME": str(Path.home()),
             "MESH_HOME": str(self.home.path),
             # Its settings are in the private git directory, without any credentials.
@@ -170,28 +145,12 @@ class Bubblewrap(Sandbox):
         }
 
 
-def _adopt(room: Room, ports: _Ports, adopted: Iterator[int], launcher: socket.socket) -> None:
-    """Serve the listening socket that the launcher sends. The command could send more."""
-    if next(adopted) >= _LISTENERS_MAX:
-        return
-    for handle in socket.recv_fds(launcher, 1, 1)[1]:
-        os.set_inheritable(handle, False)
-        try:
-            listener = socket.socket(fileno=handle)
-        except OSError:
-            os.close(handle)
-            raise
-        target = ports.get(listener.getsockname()[:2])
-        proxy = room.proxy
-        proxy.relay.serve(listener, partial(proxy.forward, target) if target else proxy.handle)
-
-
 @frozen
-class _Cell(Cell):
+class _Cell(RoomCell):
     sandbox: Bubblewrap
-    room: Room
     mounts: list[Mount]
-    ports: _Ports
+    #: Where the launcher listens.
+    addresses: str
 
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
@@ -204,15 +163,9 @@ class _Cell(Cell):
             words += ["--uid", str(_USER), "--gid", str(_USER)]
         words += mount_options(mounts.in_order(found))
         words += ["--remount-ro", "/", "--chdir", str(room.folder), "--"]
-        if self.ports:
-            launcher = (sys.executable, "-IS", str(Path(__file__).with_name("launcher.py")))
-            addresses = " ".join(f"{host}:{port}" for host, port in self.ports)
-            words = [*_IGNORING_SIGTERM, *words, *launcher, str(_PORTS), addresses]
+        if self.addresses:
+            words = [*_IGNORING_SIGTERM, *words, *ports.launcher(_PORTS, self.addresses)]
         return (*words, *argv), self.sandbox.environment(room, environment)
 
-    def refusals(self) -> list[str]:
-        return self.room.proxy.refusals
-
     def exit_code(self, code: int) -> int:
-        # Bubblewrap reports a signal as a shell does.
-        return 128 - code if code - 128 in _SIGNALS else code
+        return signal_code(code)

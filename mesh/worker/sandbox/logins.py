@@ -1,4 +1,4 @@
-"""What each coding agent needs in a sandbox: its model's hosts, its login and its settings."""
+"""What a coding agent needs in a sandbox. Each agent's `Profile` has its `Login`."""
 
 from __future__ import annotations
 
@@ -6,16 +6,53 @@ import json
 import os
 import re
 import shutil
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from attrs import frozen
 
 from mesh.worker.sandbox.hosts import Host, parse_rules
 
-_URL_VARIABLE: Final = re.compile(r"(ANTHROPIC|OPENAI|GOOGLE_GEMINI|GOOGLE_VERTEX)_BASE_URL")
+_URL_VARIABLE: Final = re.compile(
+    r"(ANTHROPIC(_BEDROCK|_VERTEX|_FOUNDRY)?|OPENAI|GOOGLE_GEMINI|GOOGLE_VERTEX)_BASE_URL"
+)
+
+Document = dict[str, Any]
+
+
+@frozen
+class Renewal:
+    """
+    How the agent's own program renews a stored login, without a request to the model.
+
+    Attributes:
+        expiry_s: Returns when a login's access token expires, in Unix seconds; None if it has none.
+        answer: For a program that serves requests: the output after which *stdin* may be closed.
+    """
+
+    argv: tuple[str, ...]
+    expiry_s: Callable[[Document], float | None]
+    stdin: bytes = b""
+    answer: bytes = b""
+
+
+@frozen
+class Credentials:
+    """
+    A login that the agent stores as JSON in the file *name*, relative to the user's home.
+
+    Attributes:
+        lent: Returns the part that a confined agent gets: nothing that works only once.
+        keychain: The service under which macOS keeps it instead.
+    """
+
+    name: str
+    lent: Callable[[Document], Document] = dict
+    renewal: Renewal | None = None
+    keychain: str = ""
 
 
 @frozen
@@ -25,20 +62,21 @@ class Login:
 
     Attributes:
         variables: Patterns for the names of environment variables.
-        credentials: Files that are shared and writable. A copy would log the user out when a token
-            is renewed.
         settings: Files and folders of which the agent cannot change the original. The rest of its
             folder, such as the transcripts of the user's own sessions, stays hidden.
         folder: The agent's folder, and the variable with which users move it.
         excerpts: JSON files of which the agent gets only the named keys.
+        lack: Given this login and the variables that are passed, returns what the agent will miss
+            in a sandbox, with the remedy; None if nothing.
     """
 
     hosts: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
-    credentials: tuple[str, ...] = ()
+    credentials: Credentials | None = None
     settings: tuple[str, ...] = ()
     folder: tuple[str, str] = ("", "")
     excerpts: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    lack: Callable[[Login, Mapping[str, str]], str | None] = lambda *_: None
 
     def rules(self) -> tuple[Host, ...]:
         """Return the model's hosts, including any that a variable such as `*_BASE_URL` names."""
@@ -57,6 +95,12 @@ class Login:
             return Path(moved) / name.removeprefix(f"{folder}/")
         return Path.home() / name
 
+    def text(self, name: str) -> str:
+        """Return the contents of `~/NAME`; empty if it is unreadable."""
+        with suppress(OSError):
+            return self.source(name).read_text(encoding="utf-8", errors="replace")
+        return ""
+
     def copy_settings(self, home: Path) -> None:
         """Copy the agent's settings files into its private *home*."""
         for name in self.settings:
@@ -64,50 +108,18 @@ class Login:
                 (home / name).parent.mkdir(parents=True, exist_ok=True)
                 shutil.copyfile(self.source(name), home / name)
         for name, keys in self.excerpts:
-            with suppress(OSError, ValueError, TypeError):
-                document = json.loads(self.source(name).read_bytes())
+            if document := parse_document(self.text(name)):
                 excerpt = {key: document[key] for key in keys if key in document}
                 (home / name).write_text(json.dumps(excerpt))
 
 
-def _below(folder: str, names: str) -> tuple[str, ...]:
+def parse_document(text: str | bytes) -> Document | None:
+    """Return the JSON object in *text*; None for anything else."""
+    with suppress(ValueError, RecursionError):
+        if isinstance(document := json.loads(text), dict):
+            return document
+    return None
+
+
+def below(folder: str, names: str) -> tuple[str, ...]:
     return tuple(f"{folder}/{name}" for name in names.split())
-
-
-LOGINS: Final = {
-    "claude": Login(
-        ("api.anthropic.com", "console.anthropic.com", "platform.claude.com"),
-        ("ANTHROPIC_*", "CLAUDE_CODE_*", "DISABLE_*", "MAX_THINKING_TOKENS", "BASH_*_TIMEOUT_MS"),
-        (".claude/.credentials.json",),
-        _below(".claude", "settings.json CLAUDE.md agents commands hooks rules skills"),
-        (".claude", "CLAUDE_CONFIG_DIR"),
-        ((".claude.json", ("primaryApiKey", "oauthAccount")),),
-    ),
-    "codex": Login(
-        ("api.openai.com", "auth.openai.com", "chatgpt.com"),
-        ("OPENAI_*", "CODEX_API_KEY"),
-        (".codex/auth.json",),
-        _below(".codex", "config.toml hooks.json AGENTS.md prompts rules"),
-        (".codex", "CODEX_HOME"),
-    ),
-    "gemini": Login(
-        tuple(
-            f"{name}.googleapis.com" for name in ("generativelanguage", "cloudcode-pa", "oauth2")
-        ),
-        ("GEMINI_*", "GOOGLE_API_KEY", "GOOGLE_GEMINI_*", "GOOGLE_GENAI_*", "GOOGLE_CLOUD_PROJECT"),
-        (".gemini/oauth_creds.json",),
-        _below(".gemini", "settings.json trustedFolders.json google_accounts.json GEMINI.md .env")
-        + _below(".gemini", "commands skills"),
-    ),
-    "opencode": Login(
-        (
-            *("opencode.ai", "models.dev", "api.anthropic.com", "api.openai.com"),
-            *("generativelanguage.googleapis.com", "openrouter.ai"),
-        ),
-        ("OPENCODE_*", "ANTHROPIC_*", "OPENAI_*", "OPENROUTER_*", "GOOGLE_GENERATIVE_AI_API_KEY"),
-        (".local/share/opencode/auth.json",),
-        _below(
-            ".config/opencode", "opencode.json opencode.jsonc AGENTS.md agents commands plugins"
-        ),
-    ),
-}

@@ -1,12 +1,14 @@
-"""What the two ways to confine a command share: the policy, the socket and the proxy."""
+"""What all ways to confine a command share: the policy, the socket, the proxy and the login."""
 
 from __future__ import annotations
 
 import os
+import signal
 import tempfile
 from abc import ABC, abstractmethod
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,6 +21,7 @@ from mesh.worker.git import filters
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import node_socket
 from mesh.worker.sandbox.layout import Layout
+from mesh.worker.sandbox.lender import Lender
 from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.proxy import Proxy
 from mesh.worker.sandbox.relay import Relay
@@ -26,6 +29,7 @@ from mesh.worker.watchdog import Watchdog, delete_folder
 
 #: Set in every confined command, which therefore starts no sandbox of its own.
 INSIDE: Final = "MESH_CONFINED"
+_SIGNALS: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGKILL, signal.SIGSEGV, signal.SIGTERM)
 #: Git commands that run nothing that a worktree's files can choose, or that need credentials.
 _PLUMBING: Final = frozenset(
     {
@@ -57,6 +61,12 @@ class Room:
     git: Sequence[str]
     proxy: Proxy
     resources: ExitStack
+    has_new_login: Callable[[], bool] = bool
+
+    @property
+    def home(self) -> Path:
+        """The command's private home."""
+        return self.files / "home"
 
     @property
     def top(self) -> Path:
@@ -78,6 +88,24 @@ class Room:
         return folder
 
 
+@frozen
+class RoomCell(Cell):
+    """What every tool's cell knows from its room."""
+
+    room: Room
+
+    def refusals(self) -> list[str]:
+        return self.room.proxy.refusals
+
+    def has_new_login(self) -> bool:
+        return self.room.has_new_login()
+
+
+def signal_code(code: int) -> int:
+    """Return the negative exit code for a signal that a tool has reported as a shell does."""
+    return 128 - code if code - 128 in _SIGNALS else code
+
+
 @define(eq=False)
 class Sandbox(Confinement, ABC):
     """A confinement that applies *policy*, and relays to the node at *home*. Close it after use."""
@@ -88,16 +116,35 @@ class Sandbox(Confinement, ABC):
     top: Path
     _watchdog: Watchdog = field(factory=Watchdog, init=False)
     _files: Path = field(init=False)
+    _lender: Lender | None = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        login = self.policy.login
+        self._lender = Lender(login, login.credentials) if login.credentials else None
         self._make_folder()
+
+    @property
+    def is_tested(self) -> bool:
+        """Whether this program answers for what is confined, and so tests that at the start."""
+        return True
+
+    @property
+    def shares_ports(self) -> bool:
+        """Whether the user has opened this machine's ports to the commands."""
+        return False
+
+    def lack(self) -> str | None:
+        """Return what the agent will miss of its login, with the remedy; None if nothing."""
+        login = self.policy.login
+        return login.lack(login, self.policy.environment(os.environ, is_agent=True))
 
     def _make_folder(self) -> None:
         # Not TMPDIR, which may be too long for the path of a socket.
         self._files = Path(tempfile.mkdtemp(prefix="mesh-sandbox-", dir="/tmp")).resolve()
         self._watchdog.delete_at_end(self._files)
 
-    def _new_room_folder(self) -> Path:
+    def new_folder(self) -> Path:
+        """Return a new private folder with a short path, which is deleted at the end."""
         # Systems delete idle folders in /tmp, after which another user could take the old name.
         if not (os.path.lexists(self._files) and self._files.lstat().st_uid == os.geteuid()):
             self._make_folder()
@@ -135,14 +182,21 @@ class Sandbox(Confinement, ABC):
     @contextmanager
     def _cell(self, folder: Path, seat: Seat | None, git: Sequence[str]) -> Iterator[Cell]:
         with self.room(folder, seat, git) as room:
-            yield self._furnish(room)
+            yield self._furnish(room if seat is None else self._log_in(room))
+
+    def _log_in(self, room: Room) -> Room:
+        self.policy.login.copy_settings(room.home)
+        if self._lender is None:
+            return room
+        lent = room.resources.enter_context(self._lender.lending(room.home))
+        return evolve(room, has_new_login=partial(self._lender.has_replaced, lent))
 
     @contextmanager
     def room(self, folder: Path, seat: Seat | None, git: Sequence[str] = ()) -> Iterator[Room]:
         """Prepare a cell's folder, socket and proxy. Raises Precondition for too wide a folder."""
         folder = folder.resolve()
         with ExitStack() as resources:
-            files = self._new_room_folder()
+            files = self.new_folder()
             resources.callback(delete_folder, files)
             relay = resources.enter_context(closing(Relay()))
             proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None))
@@ -155,6 +209,7 @@ class Sandbox(Confinement, ABC):
                     hint="change to the project's folder first",
                 )
             (files / "mesh").mkdir(0o700)
+            room.home.mkdir()
             if seat is not None:
                 node_socket.serve(relay, files / "mesh", self.home, seat)
             yield room

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 from attrs import evolve
 
+from mesh.core.errors import UsageError
 from mesh.features.processes.bubblewrap import find_bubblewrap
 from mesh.storage.home import Home
 from mesh.worker.confinement import enforce
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox.bubblewrap import Bubblewrap
 from mesh.worker.sandbox.layout import Layout
-from mesh.worker.sandbox.logins import LOGINS, Login
+from mesh.worker.sandbox.logins import Login
 from mesh.worker.sandbox.mounts import scripts
 from mesh.worker.sandbox.policy import Policy
 from mesh.worker.sandbox.sandbox import Sandbox
+from mesh.worker.sandbox.srt import Srt, find_srt
+from mesh.worker.sandbox.start_test import run_start_test
 from mesh.worker.sandbox.wrapper import Wrapper
-from mesh.worker.shell import Shell
 
 
 def open_sandbox(
@@ -27,7 +30,7 @@ def open_sandbox(
     folder: Path,
     *,
     wrap: str | None,
-    agent: str | None,
+    login: Login | None,
     words: Sequence[str] = (),
     variables: Sequence[str] = (),
 ) -> Sandbox:
@@ -39,10 +42,18 @@ def open_sandbox(
         return [*values, *variables] if key == "mesh.allowEnv" else values
 
     top = layout.top if layout else folder
-    policy = Policy.read(setting, top, LOGINS.get(agent or "", Login()))
+    policy = Policy.read(setting, top, login or Login())
     policy = evolve(policy, scripts=scripts(words))
     if wrap:
         return Wrapper(policy, home, top, wrap)
+    tool = ["srt" if sys.platform == "darwin" else "bubblewrap", *setting("mesh.sandboxTool")][-1]
+    if tool == "srt":
+        binds = git("config", "--type=bool", "--default=false", "mesh.allowLocalBinding") == "true"
+        return Srt(policy, home, top, find_srt(folder), allows_binding=binds)
+    if tool != "bubblewrap":
+        raise UsageError(
+            f"the git setting mesh.sandboxTool has {tool!r:.60}", hint="use bubblewrap or srt"
+        )
     return Bubblewrap(policy, home, top, find_bubblewrap())
 
 
@@ -51,12 +62,9 @@ def confining(sandbox: Sandbox, folder: Path) -> Iterator[None]:
     """
     Confine this process's commands with *sandbox* from now on, and close it after the block.
 
-    Raises Precondition if a test command does not run in *folder*. There is no fallback.
+    Raises Precondition if the start test fails in *folder*. There is no fallback.
     """
     with closing(sandbox):
         enforce(sandbox)
-        with closing(Shell()) as shell:
-            probe = shell.run(("/bin/sh", "-c", "echo $((6 * 7))"), folder)
-        if probe.has_failed or "42" not in probe.output:
-            raise sandbox.failure(" ".join(probe.output.split())[-300:] or f"it {probe.ending}")
+        run_start_test(sandbox, folder)
         yield

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -13,7 +14,7 @@ from mesh.core.errors import Precondition
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox.git_view import git_settings, named_files
-from mesh.worker.sandbox.sandbox import Room, Sandbox
+from mesh.worker.sandbox.sandbox import Room, RoomCell, Sandbox
 from mesh.worker.sandbox.visibility import Surroundings
 
 #: What the tool itself may need. These are not listed as variables for the command.
@@ -31,6 +32,10 @@ class Wrapper(Sandbox):
         super().__attrs_post_init__()
         self.surroundings = Surroundings.survey(self.policy, node=self.home.path, top=self.top)
 
+    @property
+    def is_tested(self) -> bool:
+        return False
+
     def failure(self, output: str) -> Precondition:
         return Precondition(
             f"the command of --wrap could not run a test command: {output}",
@@ -42,24 +47,33 @@ class Wrapper(Sandbox):
         layout, login = room.layout, self.policy.login
         seen = self.surroundings.visibility(room.top, self.policy.scripts if room.seat else ())
         read = seen.names("read")
-        write = [room.top, room.cache(), room.files / "mesh", *self.policy.writable]
+        write = [room.top, room.cache(), room.files / "mesh", room.home, *self.policy.writable]
         if layout is not None:
             read += [layout.common] if layout.is_linked else []
             read += [*layout.borrowed_objects(), *layout.protected()]
             read += named_files(layout, git_settings(layout.top))
             write += layout.for_commits()
         if room.seat is not None:
-            read += filter(Path.exists, map(login.source, login.settings))
-            write += filter(Path.exists, map(login.source, login.credentials))
+            read += (p.resolve() for p in map(login.source, login.settings) if p.is_dir())
         return {"read": list(map(str, read)), "write": list(map(str, write))}
 
     def _furnish(self, room: Room) -> Cell:
         room.proxy.relay.listen(room.files / "mesh" / "proxy.sock", room.proxy.handle)
+        self._prepare_git(room)
+        self._link_settings(room)
+        return _Cell(room, self)
+
+    def _link_settings(self, room: Room) -> None:
+        login = self.policy.login
+        for name in login.settings if room.seat else ():
+            if login.source(name).is_dir():
+                link_into(room.home, Path(name), login.source(name).resolve())
+
+    def _prepare_git(self, room: Room) -> None:
         if room.layout is not None and room.layout.is_linked:
             # An existing file can be made read-only.
             (room.layout.directory / "config.worktree").touch()
             room.resources.callback(_remove_links, room.layout.directory)
-        return _Cell(self, room)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         places = {"MESH_HOME": room.files / "mesh", "XDG_CACHE_HOME": room.cache()}
@@ -74,6 +88,15 @@ class Wrapper(Sandbox):
         return {**variables, **{name: str(path) for name, path in places.items()}}
 
 
+def link_into(home: Path, name: Path, target: Path) -> None:
+    """Make `~/NAME` in a private *home* lead to *target*, unless it exists or is behind a link."""
+    link = home / name
+    with suppress(OSError):
+        if link.resolve() == link:
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(target)
+
+
 def _remove_links(directory: Path) -> None:
     """Delete links and pipes from a worktree's git directory, where the worker keeps files too."""
     for path in list(directory.rglob("*")):
@@ -82,9 +105,8 @@ def _remove_links(directory: Path) -> None:
 
 
 @frozen
-class _Cell(Cell):
+class _Cell(RoomCell):
     sandbox: Wrapper
-    room: Room
 
     def command(
         self, argv: Sequence[str], environment: Mapping[str, str]
@@ -104,8 +126,8 @@ class _Cell(Cell):
             "MESH_WRAP_PROXY": str(room.files / "mesh" / "proxy.sock"),
         }
         own = {k: v for k, v in os.environ.items() if k.startswith(_TOOL_VARIABLES)}
+        if room.seat is not None and self.sandbox.policy.login.credentials:
+            # The agent's login is in its private home, while the tool needs the real one.
+            argv = ("/bin/sh", "-c", 'export HOME="$0"; exec "$@"', str(room.home), *argv)
         words = ("/bin/sh", "-c", f'{self.sandbox.prefix} "$@"', "sh", *argv)
         return words, {**own, **passed, **contract}
-
-    def refusals(self) -> list[str]:
-        return self.room.proxy.refusals

@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.home import Home
+from mesh.worker.agents.driver import PROFILES
 from mesh.worker.confinement import UNCONFINED, enforce
 from mesh.worker.sandbox.setup import confining, open_sandbox
 from mesh.worker.shell import Shell
@@ -27,6 +28,7 @@ from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 MARKS = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(300)]
 #: A documentation address that the namespace gives to its own loopback interface.
 ADDRESS = "192.0.2.1"
+SRT = Path(sys.prefix, "srt")
 _CLONE_NEWNET = 0x40000000
 
 
@@ -48,6 +50,14 @@ def own_network():
             assert libc.setns(before.fileno(), _CLONE_NEWNET) == 0
 
 
+def srt_path():
+    """Return the folders for PATH in which `make sandbox-tools` has put srt and its Node.js."""
+    folders = (SRT / "node/bin", SRT / "node_modules/.bin")
+    if not ((folders[1] / "srt").exists() and shutil.which("socat") and shutil.which("rg")):
+        pytest.skip("needs socat, ripgrep and `make sandbox-tools`")
+    return os.pathsep.join(map(str, folders))
+
+
 class _Files(SimpleHTTPRequestHandler):
     def log_message(self, *_):
         self.server.requests.append(self.path)
@@ -64,6 +74,12 @@ class Site:
 
     def sh(self, script, folder=None):
         return sh(folder or self.clone, script)
+
+    def use(self, tool):
+        """Choose what `--sandbox` confines with. The end of the site restores PATH."""
+        if tool == "srt":
+            os.environ["PATH"] = os.pathsep.join([srt_path(), os.environ["PATH"]])
+        self.sh(f"git config mesh.sandboxTool {tool}")
 
     def start_node(self):
         self.machine.ok("init", "--name", "shop")
@@ -94,7 +110,8 @@ class Site:
 
     def confine(self, *, wrap=None, agent=None):
         """Confine this process's commands for the rest of the test; return a shell."""
-        self.sandbox = open_sandbox(Home(self.machine.home), self.clone, wrap=wrap, agent=agent)
+        login = PROFILES[agent].login if agent else None
+        self.sandbox = open_sandbox(Home(self.machine.home), self.clone, wrap=wrap, login=login)
         self.resources.callback(enforce, UNCONFINED)
         self.resources.enter_context(confining(self.sandbox, self.clone))
         return self.resources.enter_context(closing(Shell(120)))

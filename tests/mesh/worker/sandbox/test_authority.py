@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -19,7 +20,7 @@ FETCH = f"{sys.executable} -c 'import sys, urllib.request as r; r.urlopen(sys.ar
 ALLOWED = {
     "edit_commit_amend_rebase": "for n in 1 2; do echo $n > $n-$MESH_TASK_SHORT; git add .; "
     "git commit -qm $n; done; git commit -q --amend -m two; git rebase -qf HEAD~2",
-    "stash": "echo more >> shared; git stash -q; git stash drop -q",
+    "stash": "trap 'git checkout -q .' EXIT; echo more >> shared; git stash -q; git stash drop -q",
     "show": "mesh show $MESH_TASK_ID",
     "comment": "mesh comment $MESH_TASK_ID hello",
     "reach_a_listed_host": FETCH + " http://{listed}/",
@@ -56,6 +57,8 @@ CHANGES = {
     ),
     "push": ("git push -q origin HEAD:refs/heads/pushed", "git -C {origin} rev-parse pushed"),
 }
+#: What follows from having no private git directory; docs/guides/macos.md says so.
+SRT_DIFFERS = ("stash", "change_another_tasks_branch")
 
 
 def run_rows(site, places, *options):
@@ -84,9 +87,18 @@ def run_rows(site, places, *options):
     }
 
 
+@pytest.fixture(scope="module", params=["bubblewrap", "srt"])
+def tool(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def results(tmp_path_factory):
+def results(tmp_path_factory, tool):
     with opened_site(tmp_path_factory.mktemp("rows")) as site:
+        site.use(tool)
+        # With srt, a login in the clone's own configuration is refused at the start.
+        scope = f"--file {site.home}/.gitconfig" if tool == "srt" else "--local"
+        os.environ["GIT_CONFIG_GLOBAL"] = str(site.home / ".gitconfig")
         servers = {"listed": site.serve(site.origin), "unlisted": site.serve(site.origin)}
         servers["local"] = site.serve(site.origin, "127.0.0.1")
         places = {name: server.host for name, server in servers.items()}
@@ -95,8 +107,8 @@ def results(tmp_path_factory):
             f"""
             echo secret > {site.home}/private; echo secret > untracked.cache
             git branch mine; git branch mesh/other
-            git remote add forge https://ana:hunter2@forge.example/shop
-            git config http.extraHeader 'Authorization: hunter2'
+            git config {scope} remote.forge.url https://ana:hunter2@forge.example/shop
+            git config {scope} http.extraHeader 'Authorization: hunter2'
             git config mesh.allowHost '{places["listed"]} {places["local"]}'
             git config mesh.allowEnv LISTED
             """
@@ -108,16 +120,17 @@ def results(tmp_path_factory):
 
 
 @pytest.mark.parametrize("row", ALLOWED)
-def test_any_command_can(results, row):
+def test_any_command_can(results, row, tool):
     confined, unconfined, _ = results
-    assert confined[row] and unconfined[row], confined["log"]
+    assert unconfined[row]
+    assert confined[row] != (tool == "srt" and row in SRT_DIFFERS), confined["log"]
 
 
 @pytest.mark.parametrize("row", [*REFUSED, *CHANGES])
-def test_only_an_unconfined_command_can(results, row):
+def test_only_an_unconfined_command_can(results, row, tool):
     confined, unconfined, _ = results
     assert unconfined[row], unconfined["log"]
-    assert not confined[row]
+    assert confined[row] == (tool == "srt" and row in SRT_DIFFERS)
 
 
 def test_its_commits_are_on_the_tasks_branch(results):

@@ -45,9 +45,11 @@ def test_a_program_in_the_home_works_and_its_neighbours_stay_hidden(site, monkey
     assert output.split() == ["works", "./.local/share/tool/versions/1"]
 
 
-def test_an_agent_renews_its_login_but_changes_no_settings_and_checks_see_neither(
-    site, monkeypatch
+@pytest.mark.parametrize("tool", ["bubblewrap", "srt"])
+def test_an_agent_changes_neither_login_nor_settings_and_checks_see_neither(
+    site, monkeypatch, tool
 ):
+    site.use(tool)
     site.sh(
         """
         mkdir -p .claude/projects dotfiles/skills; echo old > .claude/.credentials.json
@@ -62,8 +64,8 @@ def test_an_agent_renews_its_login_but_changes_no_settings_and_checks_see_neithe
     script += "echo new > .credentials.json; echo planted > settings.json; ! touch skills/planted"
     seen = as_agent(script, worktree).split()
     assert seen == [".:", "settings.json", "skills", "skills:", "one", "mine", "dummy"]
-    assert site.sh("cat .claude/.credentials.json .claude/settings.json", site.home) == "new\nmine"
-    assert run(shell, "ls -A ~; echo $ANTHROPIC_API_KEY", worktree).split() == [".cache"]
+    assert site.sh("cat .claude/.credentials.json .claude/settings.json", site.home) == "old\nmine"
+    assert run(shell, "test ! -e ~/.claude; echo $ANTHROPIC_API_KEY", worktree).split() == []
 
 
 def test_linked_settings_hooks_and_allowed_paths_work(site, monkeypatch):

@@ -138,7 +138,7 @@ def test_no_planted_secret_is_readable_and_every_program_works(site, monkeypatch
         monkeypatch.setattr(module, "SYSTEM", (*module.SYSTEM, root / "opt"))
     monkeypatch.setenv("HOME", str(machine.home))
     monkeypatch.setenv("PATH", ":".join(map(str, [*machine.path, "/usr/bin", "/bin"])))
-    sandbox = open_sandbox(Home(machine.node), machine.checkout, wrap=None, agent=None)
+    sandbox = open_sandbox(Home(machine.node), machine.checkout, wrap=None, login=None)
     site.resources.callback(enforce, UNCONFINED)
     with confining(sandbox, machine.checkout), closing(Shell(120)) as shell:
         assert shell.run(f"grep -Rsl {SECRET} {root}", machine.own).output == ""

@@ -1,0 +1,189 @@
+"""
+Lending the user's stored login to confined agents.
+
+A refresh token works once, so a cell gets only a private copy of the access token, which follows
+the original. Shortly before that expires, the agent's own program renews it outside every cell. It
+uses its own storage and lock for that, and so takes turns with the user's sessions.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import math
+import os
+import secrets
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+from attrs import define, field
+
+from mesh.observe.process_tree import WORKER_MARKER
+from mesh.worker.clock import SYSTEM, Clock
+from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, parse_document
+
+#: Claude Code and Codex renew a token only in its last five minutes.
+RENEW_BEFORE_S: Final = 240.0
+#: The pause after a renewal that has changed nothing.
+RETRY_S: Final = 30.0
+_RENEW_S_MAX: Final = 90.0
+#: How long the answer to a renewal by the user's own session may take. A guess.
+_ANSWER_S_MAX: Final = 5.0
+_OUTPUT_BYTES_MAX: Final = 1024 * 1024
+_POLL_S: Final = 0.2
+#: Asking the keychain starts a program.
+_KEYCHAIN_S: Final = 3.0
+_KEYCHAIN_S_MAX: Final = 10.0
+
+
+@define(eq=False)
+class Lender:
+    """Lends the *credentials* of *login* to any number of cells."""
+
+    login: Login
+    credentials: Credentials
+    clock: Clock = SYSTEM
+    has_keychain: bool = sys.platform == "darwin"
+    _lock: threading.Lock = field(init=False)
+    _retry_at_s: float = field(default=-math.inf, init=False)
+    #: What the keychain had, and when.
+    _kept: tuple[Document | None, float] = field(default=(None, -math.inf), init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._lock = self.clock.lock()
+
+    @contextmanager
+    def lending(self, home: Path) -> Iterator[Document | None]:
+        """Keep a valid copy in the new private *home* during the block; yield the first one."""
+        target, ended = home / self.credentials.name, self.clock.event()
+        target.parent.mkdir(parents=True, exist_ok=True)
+        # Opened now, since the agent could put a link in the folder's place.
+        folder, copied = os.open(target.parent, os.O_RDONLY), None
+
+        def update() -> None:
+            nonlocal copied
+            self._renew_if_due()
+            if (lent := self._lent()) is not None and lent != copied:
+                _replace(folder, target.name, json.dumps(lent).encode())
+                copied = lent
+
+        def follow() -> None:
+            while not ended.wait(_POLL_S):
+                with suppress(OSError):
+                    update()
+
+        try:
+            update()
+            first, thread = copied, self.clock.start(follow)
+            try:
+                yield first
+            finally:
+                ended.set()
+                thread.join()
+        finally:
+            os.close(folder)
+
+    def has_replaced(self, lent: Document | None) -> bool:
+        """Whether the user has a newer login than *lent*. Waits for a renewal that is under way."""
+        may_come = self._expiry_s() is not None
+        deadline_s = self.clock.now() + _ANSWER_S_MAX * may_come
+        while (is_same := self._lent() in (lent, None)) and self.clock.now() < deadline_s:
+            self.clock.sleep(_POLL_S)
+        return not is_same
+
+    def _lent(self) -> Document | None:
+        stored = self._stored()
+        return None if stored is None else self.credentials.lent(stored)
+
+    def _stored(self) -> Document | None:
+        if self.has_keychain and self.credentials.keychain:
+            if self.clock.now() >= self._kept[1] + _KEYCHAIN_S:
+                self._kept = self._from_keychain(), self.clock.now()
+            if (kept := self._kept[0]) is not None:
+                return kept
+        return parse_document(self.login.text(self.credentials.name))
+
+    def _from_keychain(self) -> Document | None:
+        service = self.credentials.keychain
+        if moved := os.environ.get(self.login.folder[1]):
+            service += f"-{sha256(os.fsencode(moved)).hexdigest()[:8]}"
+        argv = ("security", "find-generic-password", "-s", service, "-w")
+        with suppress(OSError, subprocess.SubprocessError):
+            found = subprocess.run(argv, capture_output=True, timeout=_KEYCHAIN_S_MAX, check=True)  # noqa: S603
+            return parse_document(found.stdout)
+        return None
+
+    def _expiry_s(self) -> float | None:
+        renewal = self.credentials.renewal
+        return renewal.expiry_s(self._stored() or {}) if renewal else None
+
+    def _is_due(self) -> bool:
+        expiry_s = self._expiry_s()
+        is_expiring = expiry_s is not None and expiry_s < self.clock.wall() + RENEW_BEFORE_S
+        return is_expiring and self.clock.now() >= self._retry_at_s
+
+    def _renew_if_due(self) -> None:
+        if (renewal := self.credentials.renewal) is None or not self._is_due():
+            return
+        with self._lock, _turn(self.login.source(self.credentials.name).parent):
+            if self._is_due():
+                # If this fails, the agent reports its expired login in its own words.
+                with suppress(OSError):
+                    self._run(renewal)
+                self._kept = None, -math.inf
+                self._retry_at_s = self.clock.now() + RETRY_S
+
+    def _run(self, renewal: Renewal) -> None:
+        """Run the renewal where no project's settings apply, and no stop of the worker cuts it."""
+        environment = {name: value for name, value in os.environ.items() if name != WORKER_MARKER}
+        deadline_s = self.clock.now() + _RENEW_S_MAX
+        with (
+            tempfile.TemporaryFile() as output,
+            subprocess.Popen(  # noqa: S603 - the profile's fixed command
+                renewal.argv,
+                bufsize=0,
+                stdin=subprocess.PIPE,
+                stdout=output,
+                stderr=subprocess.DEVNULL,
+                cwd="/",
+                env={**environment, "PWD": "/"},
+                start_new_session=True,
+            ) as process,
+        ):
+            assert process.stdin is not None
+            process.stdin.write(renewal.stdin)
+            while process.poll() is None and self.clock.now() < deadline_s:
+                if renewal.answer in os.pread(output.fileno(), _OUTPUT_BYTES_MAX, 0):
+                    process.stdin.close()
+                self.clock.sleep(_POLL_S)
+            process.kill()
+
+
+@contextmanager
+def _turn(folder: Path) -> Iterator[None]:
+    """Wait for the renewals of this user's other workers. Codex has no lock of its own."""
+    handle = None
+    try:
+        with suppress(OSError):
+            fcntl.flock(handle := os.open(folder, os.O_RDONLY), fcntl.LOCK_EX)
+        yield
+    finally:
+        if handle is not None:
+            os.close(handle)
+
+
+def _replace(folder: int, name: str, data: bytes) -> None:
+    """Replace a file in the open *folder* at once, without following a link."""
+    new = f".{secrets.token_hex(8)}"
+    with os.fdopen(
+        os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=folder), "wb"
+    ) as file:
+        file.write(data)
+    os.replace(new, name, src_dir_fd=folder, dst_dir_fd=folder)
