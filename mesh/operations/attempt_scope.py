@@ -148,7 +148,9 @@ def _is_sibling(store: Store, token: AttemptToken, item: WorknodeId) -> bool:
     """Whether *item* is another subtask of the goal that the token's task belongs to."""
     goal = store.parent(token.task) if token.task else None
     is_beside = store.parent(item) == goal and kind_of(store, item) in CLAIMABLE
-    return goal is not None and is_beside and is_goal(store.worknodes[goal])
+    # The root has no record.
+    record = store.worknodes.get(goal) if goal is not None and is_beside else None
+    return record is not None and is_goal(record)
 
 
 def _writes_memory(store: Store, token: AttemptToken, write: Write, item: WorknodeId) -> bool:

@@ -48,6 +48,15 @@ async def test_it_reads_its_project_and_acts_on_its_task(tmp_path):
         assert (await anna.do("show", node=task))["stage"] == "needs_answer"
 
 
+async def test_it_comments_on_its_task_at_the_top_of_the_tree(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        task = await anna.new("Mine")
+        token = attempt_token(anna.node.replica, {"session": "job", "process": "", "node": task})
+        await Member(evolve(anna.context, token=token)).do("comment", node=task, text="Halfway")
+        assert len((await anna.do("show", node=task))["fields"]["comments"]) == 1
+
+
 async def test_it_shares_the_memory(tmp_path):
     async with attempt(tmp_path) as (anna, agent, *_):
         await agent.do("remember", text="The tests need a database")
