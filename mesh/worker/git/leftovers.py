@@ -7,6 +7,7 @@ and folders that hold work which no branch has, are never removed.
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Callable, Iterator
@@ -55,6 +56,16 @@ def fetching(repository: Repository, fetch: Callable[[], Result], *written: str)
         return repository.git.require_intact(fetch())
 
 
+def checks_stem(repository: Repository) -> Path | None:
+    """Return how the paths of a clone's check folders begin; None if there is no cache for them."""
+    name = hashlib.sha256(os.fsencode(repository.common)).hexdigest()[:12]
+    with suppress(OSError, RuntimeError):
+        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").resolve()
+        if not cache.is_relative_to(repository.top):
+            return cache / "worknode-mesh" / "checks" / name
+    return None
+
+
 def remove_checks(repository: Repository) -> None:
     """Remove the worktrees of checks that no longer run, except those that `mesh.keep` keeps."""
     for _, folder in _registered(repository):
@@ -65,6 +76,12 @@ def remove_checks(repository: Repository) -> None:
                 Worktree(repository, folder).remove()
                 with suppress(OSError):
                     folder.parent.rmdir()
+    # Git does not know a folder whose lander died before it added the worktree.
+    stem = checks_stem(repository)
+    for folder in stem.parent.glob(f"{stem.name}-*") if stem else ():
+        if not repository.setting("mesh.keep"):
+            with suppress(Busy), repository.lock("landing", wait=False):
+                delete_folder(folder)
 
 
 def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Final
 
 from attrs import Factory, define, field, frozen
 
 from mesh.core.errors import Conflict, MeshError
 from mesh.worker.connection import Connection
+from mesh.worker.git import leftovers
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import VIA_MESH
 from mesh.worker.git.repository import Repository
@@ -76,7 +77,10 @@ class LandingJob:
         loss of the role, end it unless its *host* has tasks.
         """
         stopping, counts = connection.stopping, self.lander.counts
-        host = host or Host(stopping.is_set, lambda: stopping.wait(POLL_S))
+        if host is None:
+            host = Host(stopping.is_set, lambda: stopping.wait(POLL_S))
+            with suppress(MeshError, OSError):
+                leftovers.remove_checks(self.repository)
         while not host.is_closing():
             decided = counts.total()
             try:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import os
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -11,6 +9,7 @@ from typing import Final
 
 from attrs import define, evolve
 
+from mesh.worker.git.leftovers import checks_stem
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
@@ -30,11 +29,9 @@ def check_folder(repository: Repository, job: int) -> Path:
     The path is stable, since build caches are keyed by it. It is outside the checkout, since tools
     search parent folders for modules and settings.
     """
-    name = hashlib.sha256(os.fsencode(repository.common)).hexdigest()[:12]
-    with suppress(OSError, RuntimeError):
-        cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").resolve()
-        if not cache.is_relative_to(repository.top):
-            folder = cache / "worknode-mesh" / "checks" / f"{name}-{job}"
+    with suppress(OSError):
+        if (stem := checks_stem(repository)) is not None:
+            folder = Path(f"{stem}-{job}")
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
             return folder / repository.top.name
     return Path(tempfile.mkdtemp(prefix="mesh-check-")).resolve() / repository.top.name

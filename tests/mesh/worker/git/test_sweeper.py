@@ -1,4 +1,4 @@
-"""A clone's branches of landed tasks are deleted, whatever got in the way at first."""
+"""A clone's landed branches and check folders are deleted, whatever got in the way at first."""
 
 from __future__ import annotations
 
@@ -42,3 +42,11 @@ def test_an_earlier_attempts_branch_goes_with_the_squashed_task(worker):
     first.landing.step(first.client)
     assert first.client.stage(task) == "done"
     assert not branches(first)
+
+
+def test_a_check_folder_that_never_got_its_worktree_is_removed(worker):
+    member = worker(branch="main")
+    folder = member.lander.open_merger(1).worktree.folder.parent
+    assert folder.is_dir()
+    member.workspace.tidy(member.client)
+    assert not folder.exists()
