@@ -144,6 +144,8 @@ class Srt(Wrapper):
         hidden = [*map(Path, _MAC_PRIVATE if self.is_mac else ("/",)), *seen.paths("hidden")]
         network: dict[str, Any] = {"allowedDomains": [], "deniedDomains": []}
         if self.is_mac:
+            # A folder with a denied name in it cannot be replaced by a link to somewhere else.
+            locked += [path / ".mesh-pinned" for path in write if path.is_dir()]
             network["allowUnixSockets"] = [str(room.files / "mesh"), str(room.files / "tmp")]
             network["allowLocalPorts"] = [port, *(rule.port for rule in ports.listed(room))]
             network["allowLocalBinding"] = self.allows_binding

@@ -74,6 +74,8 @@ class Wrapper(Sandbox):
             # An existing file can be made read-only.
             (room.layout.directory / "config.worktree").touch()
             room.resources.callback(_remove_links, room.layout.directory)
+            for name in ("refs/heads/mesh", "logs/refs/heads/mesh"):
+                room.resources.callback(_remove_links, room.layout.common / name)
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         places = {"MESH_HOME": room.files / "mesh", "XDG_CACHE_HOME": room.cache()}
@@ -98,10 +100,10 @@ def link_into(home: Path, name: Path, target: Path) -> None:
 
 
 def _remove_links(directory: Path) -> None:
-    """Delete links and pipes from a worktree's git directory, where the worker keeps files too."""
+    """Delete links and pipes from a folder in which both a command and the worker write."""
     for path in list(directory.rglob("*")):
         if path.is_symlink() or path.is_fifo():
-            path.unlink()
+            path.unlink(missing_ok=True)
 
 
 @frozen

@@ -14,7 +14,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.observe.process_tree import ProcessTree
 from mesh.worker.confinement import Seat
 from mesh.worker.process import SupervisedProcess
-from tests.mesh.worker.sandbox.site import MARKS
+from tests.mesh.worker.sandbox.site import MARKS, SRT
 from tests.mesh.worker.sandbox.test_git_view import COMMIT, run
 
 pytestmark = MARKS
@@ -61,8 +61,10 @@ def test_a_command_keeps_its_words_variables_and_exit_code_and_finds_no_placehol
         test -e ~/data/shown; test ! -e ~/data/node/identity.key; test ! -s /etc/shadow
         for file in .git $(git rev-parse --git-dir)/commondir; do
             if echo >> $file; then exit 1; fi
-        done"""
+        done
+        ln -s {site.home}/.bashrc {site.clone}/.git/logs/refs/heads/mesh/link"""
     run(shell, script, worktree)
+    assert not os.path.lexists(site.clone / ".git/logs/refs/heads/mesh/link")
     assert shell.run("exit 3", worktree).code == 3
     assert shell.run("kill $$", worktree).has_failed
 
@@ -109,9 +111,13 @@ def test_on_a_mac_only_the_attempts_socket_and_listed_ports_are_open(site):
         assert not network["allowLocalBinding"] and "allowAllUnixSockets" not in network
         hidden = {entry["path"] for entry in settings["filesystem"]["denyRead"]}
         assert {"/Users", *map(str, (site.home, site.clone))} <= hidden
+        locked = {Path(entry["path"]).parent for entry in settings["filesystem"]["denyWrite"]}
+        assert {Path(entry["path"]) for entry in settings["filesystem"]["allowWrite"]} <= locked
         with socket.create_connection(("127.0.0.1", port)) as proxy:
             proxy.sendall(f"GET http://{server.host}/ HTTP/1.1\r\n\r\n".encode())
             assert b" 200 " in proxy.recv(100)
-        # The tool accepts these settings, although only a Mac acts on all of them.
-        tool = ("srt", "-s", argv[argv.index("-s") + 1], "--", "true")
-        assert subprocess.run(tool, cwd=site.folder, check=False).returncode == 0
+    # Only a Mac acts on these settings. The tool's schema would drop a key that it does not know.
+    script = """import { SandboxRuntimeConfigSchema as schema } from '@anthropic-ai/sandbox-runtime'
+        console.log(JSON.stringify(schema.parse(JSON.parse(process.argv[1]))))"""
+    node = ("node", "--input-type=module", "-e", script, json.dumps(settings))
+    assert json.loads(subprocess.check_output(node, cwd=SRT)) == settings
