@@ -108,7 +108,8 @@ def start_writer(
         connection.note(f"without a token, another machine must open the pull requests — {hint}")
     else:
         try:
-            writer.connect().identity()
+            for remark in writer.connect().verify():
+                connection.note(remark)
         except MeshError as error:
             if not error.retryable:
                 raise

@@ -43,7 +43,6 @@ class Judge:
     _suspect_since_s: dict = field(factory=dict)
     all_ended: trio.Event = field(factory=trio.Event)
     _delivered: dict = field(factory=dict)
-    _forge_merges: dict = field(factory=dict)
 
     def _require(self, holds, invariant, detail):
         if not holds:
@@ -108,14 +107,6 @@ class Judge:
             is_allowed = is_batch and code in {0, 7}
             self._require(is_allowed, "a command outlasts every fault", process.name)
 
-    def on_forge_merge(self, number, commit):
-        night, pull = self.night, self.night.site.pulls[number]
-        self._forge_merges[commit] = pull["title"]
-        is_green = night.people.ci_of(pull["head"]["sha"]) == "success"
-        self._require(is_green, "a pull request is merged only after its CI has passed", number)
-        is_disputed = night.people.objects_to(number)
-        self._require(not is_disputed, "no pull request is merged over a review", number)
-
     # -- all night ------------------------------------------------------------------------------
 
     async def watch(self):
@@ -166,6 +157,8 @@ class Judge:
         codes = {task: it["wait"]["code"] for task, it in self.shown.items() if it["wait"]}
         done = {it["title"] for it in self.shown.values() if it["stage"] == "done"}
         is_busy = "checking" in codes.values() or any(it.busy for it in night.machines)
+        if night.forge and not night.faults_left:
+            yield from night.forge.suspicions(self.shown)
         for task, code in codes.items():
             is_first = done.issuperset(night.tasks[task].after)
             if code == "queued" and landers and is_first and not is_busy:
@@ -201,7 +194,7 @@ class Judge:
         for leftover in self._leftovers():
             night.violate("nothing is left behind", leftover)
         if night.site is not None:
-            self._audit_forge()
+            night.forge.audit()
 
     def _landings(self, where, tip):
         """Judge each commit that a task has put on the target, and count those of each task."""
@@ -211,8 +204,8 @@ class Judge:
         layout = "--format=%H %T %(trailers:key=Mesh-Task,valueonly,separator=%x20)"
         for line in night.git(where, "log", "--first-parent", layout, tip).split("\n")[:-1]:
             commit, tree, *tasks = line.split()
-            if commit in self._forge_merges:
-                landings[ids.get(self._forge_merges[commit])] += 1
+            if night.forge and commit in night.forge.merges:
+                landings[ids.get(night.forge.merges[commit])] += 1
             elif commit not in night.people.own_commits:
                 self._require(len(tasks) == 1, "each landing names its task", line)
                 self._require(tree in passed, "only a tree that has passed lands", line)
@@ -277,11 +270,6 @@ class Judge:
             # An alert names its check, and is about the faults.
             is_failure = entry["level"] == "error" and "check" not in entry
             self._require(not is_failure, "no node has an internal error", line)
-
-    def _audit_forge(self):
-        pulls = self.night.site.pulls.values()
-        titles = Counter(pull["head"]["ref"] for pull in pulls)
-        self._require(max(titles.values(), default=0) <= 1, "a task has one pull request", titles)
 
 
 def _state(view):

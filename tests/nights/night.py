@@ -25,6 +25,7 @@ from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
+from tests.nights.forge import Forge
 from tests.nights.invariants import Judge
 from tests.nights.nodes import Network
 from tests.nights.people import People
@@ -91,7 +92,7 @@ class Night:
         self._time = trio.testing.MockClock(autojump_threshold=0)
         self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
-        self.origin, self.site = self.folder / "origin.git", None
+        self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -130,7 +131,7 @@ class Night:
                 nursery.start_soon(self._strike, *fault)
             nursery.start_soon(self.people.review_in_the_mesh)
             if self.site is not None:
-                nursery.start_soon(self.people.attend_the_forge)
+                nursery.start_soon(self.forge.attend)
             await self.judge.watch()
             for machine in self.machines:
                 machine.ills["down"] += 1
@@ -157,8 +158,8 @@ class Night:
         if self.options.route == "forge":
             front, logs = (SimpleNamespace(url=f"https://{n}.invalid") for n in ("forge", "logs"))
             self.site = GitHubSite(self.origin, front, logs, page_size=100, validates=False)
-            self.site.on_merge = self.judge.on_forge_merge
             self.site.protect(self.options.approvals, is_strict=self.options.is_strict)
+            self.forge = Forge.draw(self)
 
     async def _leave_work(self):
         host, ids = self.machines[0].host, {}
@@ -182,7 +183,7 @@ class Night:
                 await trio.sleep(1)
             pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
             variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
-            variables |= {"GH_TOKEN": self.site.token()} if self.site else {}
+            variables |= {"GH_TOKEN": self.site.token(self.forge.user)} if self.site else {}
             name = f"{machine.name}.{arguments[0]}"
             environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
             process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)

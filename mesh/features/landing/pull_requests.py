@@ -53,6 +53,8 @@ class PullRequestRecord(PullRequestView):
         waits: What it waits for, in words.
         seen: Keys of the feedback that has been returned or excused.
         rounds: Returns for CI or reviews since a person last answered.
+        has_turn: It was updated in order to merge next, so no other one is.
+        turn_at_ms: When it got that turn.
     """
 
     branch: str
@@ -66,6 +68,8 @@ class PullRequestRecord(PullRequestView):
     needs_person: bool
     seen: list[str]
     rounds: int
+    has_turn: bool
+    turn_at_ms: int
 
 
 class IssueLink(TypedDict):
@@ -122,6 +126,8 @@ def record_of(replica: Replica, task_id: WorknodeId) -> PullRequestRecord | None
         "needs_person": stored.get("needs_person") is True,
         "seen": texts_in(stored.get("seen")),
         "rounds": _count(stored.get("rounds")),
+        "has_turn": stored.get("has_turn") is True,
+        "turn_at_ms": _count(stored.get("turn_at_ms")),
     }
 
 
@@ -132,6 +138,8 @@ def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Js
     value["at_ms"] = now_ms
     if value.get("head") != stored.get("head"):
         value["head_at_ms"] = now_ms
+    if value.get("has_turn") and not stored.get("has_turn"):
+        value["turn_at_ms"] = now_ms
     return SetRegister(task_id, NS_PLAIN, _RECORD, from_json(value))
 
 

@@ -8,7 +8,13 @@ from typing import Literal, TypedDict, assert_never
 from capability.ids import WorknodeId
 from mesh.features.agents.usage import runs_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
-from mesh.features.landing.receipts import LandingStatus, Receipt, landing_status, receipt_of
+from mesh.features.landing.receipts import (
+    LandingStatus,
+    Receipt,
+    landing_status,
+    receipt_of,
+    receipts_of,
+)
 from mesh.features.landing.records import landing_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.replica.replica import Replica
@@ -62,6 +68,9 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
         "commit": landing["commit"],
         "receipt": receipt,
     }
+    if receipt is None and status is LandingStatus.MERGED:
+        # No receipt covers the forge's tree, but the last one still describes the task's change.
+        receipt = next(reversed(receipts_of(replica, task_id)), None)
     flags = [*_landing_flags(replica, task_id, receipt), *_run_flags(replica, task_id)]
     return {"landing": view, "flags": flags, "pull_request": pull, "judgement": judged}
 

@@ -7,9 +7,18 @@ from collections.abc import Sequence
 from enum import Enum, auto
 from typing import Final
 
-from attrs import frozen
+from attrs import field, frozen
 
-from mesh.worker.forge.protocol import Job, PullRequest, Result, Review, State, Verdict
+from mesh.worker.forge.protocol import (
+    Job,
+    MergeState,
+    PullRequest,
+    Result,
+    Review,
+    Rules,
+    State,
+    Verdict,
+)
 from mesh.worknode.stage import Stage
 
 #: Returns for CI or reviews after which a person is asked.
@@ -18,6 +27,12 @@ ROUNDS_MAX: Final = 3
 PATIENCE_S: Final = 600.0
 #: CI that runs for longer needs a person. GitHub ends a job after six hours.
 STUCK_S: Final = 6 * 3_600.0
+#: A CI result or a merge state that is missing for longer needs a person.
+MISSING_S: Final = 30 * 60.0
+#: The forge's state may lag this far behind the end of CI. A guess.
+_LAG_S: Final = 60.0
+#: A comment with this and a commit lets a pull request merge without a CI result.
+RELEASE: Final = "/no-ci"
 
 
 class Step(Enum):
@@ -61,10 +76,15 @@ class Observation:
 
     Attributes:
         target_jobs: Those of the target's tip, if one of *jobs* has failed.
-        reviews: Only those of people who may write.
+        reviews: Every verdict, and the comments that go to an agent.
         conflicts: Found by a local merge, since a forge's word on this flickers.
         head_age_s: How long ago its last commit was first seen.
         is_settled: CI has had the time to start.
+        awaits_ci: The repository has CI, and no person has let the commit *own* go without it.
+        has_ignored: A job that is left out of *jobs* has not passed.
+        is_dequeued: The merge queue has dropped this head; what failed there is in *jobs*.
+        has_turn: No other pull request has been updated in order to merge next.
+        unknown_s: For how long the forge has given no merge state.
     """
 
     pull: PullRequest
@@ -77,6 +97,13 @@ class Observation:
     now_s: float = 0.0
     head_age_s: float = 0.0
     is_settled: bool = True
+    rules: Rules = field(factory=Rules)
+    own: str = ""
+    awaits_ci: bool = False
+    has_ignored: bool = False
+    is_dequeued: bool = False
+    has_turn: bool = True
+    unknown_s: float = 0.0
 
     @property
     def ci(self) -> str:
@@ -85,27 +112,35 @@ class Observation:
 
     @property
     def requests(self) -> list[Review]:
-        """The requests for changes that their authors have not followed with an approval."""
+        """What an agent is to act on: all that its author has not followed with an approval."""
         return [
             review
             for at, review in enumerate(self.reviews)
-            if review.verdict is Verdict.CHANGES_REQUESTED
+            if review.is_heard
             and not any(
                 (later.author, later.verdict) == (review.author, Verdict.APPROVED)
                 for later in self.reviews[at:]
             )
         ]
 
+    def standing(self, verdict: Verdict) -> list[Review]:
+        """Return the reviews with *verdict* that are their authors' latest."""
+        latest = {it.author: it for it in self.reviews if it.verdict is not Verdict.COMMENTED}
+        return [review for review in latest.values() if review.verdict is verdict]
+
     @property
     def objectors(self) -> list[str]:
+        requests = self.standing(Verdict.CHANGES_REQUESTED)
         # The author cannot approve, and so could never withdraw a request.
-        return sorted({review.author for review in self.requests} - {self.pull.author})
+        return sorted(
+            {it.author for it in requests if it.is_heard or it.is_by_app} - {self.pull.author}
+        )
 
     @property
     def review(self) -> str:
         if self.objectors:
             return Verdict.CHANGES_REQUESTED.value
-        is_approved = any(review.verdict is Verdict.APPROVED for review in self.reviews)
+        is_approved = any(review.is_heard for review in self.standing(Verdict.APPROVED))
         return Verdict.APPROVED.value if is_approved else "none"
 
     def key(self, kind: str, name: str = "") -> str:
@@ -138,18 +173,39 @@ class Wait:
 
 @frozen
 class Merge:
-    """Ask the forge to merge."""
+    """Ask the forge to merge, by the first of *methods* that it allows."""
+
+    methods: tuple[str, ...]
 
 
-def decide(seen: Observation, *, merges: bool) -> Return | Wait | Merge:
+@frozen
+class Update:
+    """Have the forge merge the target into the branch."""
+
+
+def decide(
+    seen: Observation, *, merges: bool, squash: bool = False
+) -> Return | Wait | Merge | Update:
     """Return the next action; with *merges*, a pull request need not wait for a person."""
+    held = _for_findings(seen) or _for_results(seen, merges=merges) or _for_people(seen)
+    if held := held or _for_rules(seen):
+        return held
+    if not merges:
+        is_approved = seen.review == Verdict.APPROVED
+        return Wait("waits to be merged" if is_approved else "waits for a review")
+    return _towards_merge(seen, squash=squash)
+
+
+def _for_findings(seen: Observation) -> Return | Wait | None:
     failed = [job for job in seen.jobs if job.result is Result.FAILED]
-    broken = {job.name for job in seen.target_jobs if job.result is Result.FAILED}
-    undecided = {job.name for job in seen.target_jobs if job.result is Result.PENDING}
+    broken, undecided = (
+        {(job.workflow, job.name) for job in seen.target_jobs if job.result is result}
+        for result in (Result.FAILED, Result.PENDING)
+    )
     is_running = any(job.result is Result.PENDING for job in seen.jobs)
-    own = [job for job in failed if job.name not in broken]
+    own = [job for job in failed if (job.workflow, job.name) not in broken]
     fresh = [job for job in own if seen.key("ci", job.name) not in seen.seen]
-    is_early = (is_running or any(job.name in undecided for job in fresh)) and all(
+    is_early = (is_running or any((it.workflow, it.name) in undecided for it in fresh)) and all(
         seen.now_s - job.updated_s < PATIENCE_S for job in fresh
     )
     reviews = [review for review in seen.requests if f"review:{review.id}" not in seen.seen]
@@ -164,10 +220,7 @@ def decide(seen: Observation, *, merges: bool) -> Return | Wait | Merge:
     if failed:
         keys = tuple(seen.key("excused", job.name) for job in failed)
         return Wait(f"fails {_names(failed)}, which fails on {seen.pull.base} too", keys=keys)
-    if is_running or not seen.is_settled:
-        is_stuck = seen.head_age_s > STUCK_S
-        return Wait("waits for CI", needs_person=is_stuck, is_passing=not is_stuck)
-    return _when_green(seen, merges=merges)
+    return None
 
 
 def _return(
@@ -189,20 +242,74 @@ def _return(
     )
 
 
-def _when_green(seen: Observation, *, merges: bool) -> Wait | Merge:
+def _for_results(seen: Observation, *, merges: bool) -> Wait | None:
+    if seen.ci == Result.PENDING or not seen.is_settled:
+        return _lasting("waits for CI", seen.head_age_s > STUCK_S)
     if stopped := [job for job in seen.jobs if job.result is Result.STOPPED]:
         return Wait(f"waits for someone to run {_names(stopped)}")
+    is_late, rules = seen.head_age_s > MISSING_S, seen.rules
+    missing = [name for name in rules.checks if all(name != job.name for job in seen.jobs)]
+    # The forge knows best which job meets a rule, so a missing name only explains its refusal.
+    if missing and seen.pull.merge_state is MergeState.BLOCKED and not rules.hides_checks:
+        return _lasting(f"waits for {_listed(missing)}, which {seen.pull.base} requires", is_late)
+    if merges and seen.awaits_ci and not seen.jobs:
+        advice = f"start CI, or comment `{RELEASE} {seen.own[:12]}` on it to merge without"
+        return _lasting(f"has no CI result: {advice}" if is_late else "waits for CI", is_late)
+    return None
+
+
+def _lasting(message: str, is_late: bool) -> Wait:  # noqa: FBT001
+    return Wait(message, needs_person=is_late, is_passing=not is_late)
+
+
+def _for_people(seen: Observation) -> Wait | None:
     if seen.objectors:
-        return Wait(f"waits for another review by {', '.join(seen.objectors)}")
+        return Wait(f"waits for another review by {_listed(seen.objectors)}")
     if seen.pull.is_draft:
         return Wait("is a draft")
-    if merges and not seen.pull.is_blocked:
-        return Merge()
-    if seen.review != Verdict.APPROVED:
-        return Wait("waits for a review")
-    return Wait("waits for the forge's rules" if merges else "waits to be merged")
+    if seen.is_dequeued:
+        return Wait("was removed from the merge queue, and waits for someone to add it again")
+    return None
+
+
+def _for_rules(seen: Observation) -> Wait | None:
+    rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
+    # Whose approval counts is for the forge to say, so all are counted here.
+    approvals = len(seen.standing(Verdict.APPROVED))
+    if approvals < rules.approvals:
+        count = f"{rules.approvals} approval{'s' * (rules.approvals > 1)}"
+        return Wait(f"waits for a review: {base} requires {count}")
+    # "Behind" hides "blocked". An update would only run CI again, to meet the same rule.
+    was_blocked = not approvals and seen.key("blocked") in seen.seen and seen.head_age_s < STUCK_S
+    if state is MergeState.BLOCKED or (state is MergeState.BEHIND and was_blocked):
+        is_sure = all(seen.now_s - job.updated_s > _LAG_S for job in seen.jobs)
+        keys = (seen.key("blocked"),) if is_sure else ()
+        if rules.others:
+            return Wait(f"waits for a rule of {base}: {' or '.join(rules.others)}", keys=keys)
+        return Wait(f"waits for a rule of {base}, which its page names", keys=keys)
+    return None
+
+
+def _towards_merge(seen: Observation, *, squash: bool) -> Wait | Merge | Update:
+    rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
+    if state is MergeState.UNKNOWN:
+        message = "waits for the forge to say whether it can be merged"
+        return _lasting(message, seen.unknown_s > MISSING_S)
+    if state is MergeState.UNSTABLE and rules.hides_checks and not seen.has_ignored:
+        return Wait("waits for a check that the token cannot read")
+    if not rules.methods:
+        return Wait(f"cannot be merged: the rules of {base} allow no method")
+    if state is MergeState.BEHIND or seen.key("behind") in seen.seen:
+        # Each merge puts all others behind again, so only the next one is worth a run of CI.
+        waiting = f"waits for its turn to be updated: {base} requires an up-to-date branch"
+        return Update() if seen.has_turn else Wait(waiting, needs_person=False, is_passing=True)
+    return Merge(tuple(sorted(rules.methods, key=lambda name: squash and name != "squash")))
 
 
 def _names(jobs: Sequence[Job]) -> str:
-    names = list(dict.fromkeys(job.name[:60] for job in jobs))
+    return _listed([job.name for job in jobs])
+
+
+def _listed(names: Sequence[str]) -> str:
+    names = list(dict.fromkeys(name[:60] for name in names))
     return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, Final
 from urllib.parse import quote
@@ -12,21 +13,33 @@ from attrs import evolve, frozen
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.forge.http import Http
 from mesh.worker.forge.protocol import (
+    Comment,
     ForgeRefused,
     Job,
     Labelling,
     MergeRefusal,
+    MergeState,
     Note,
     PullRequest,
     Result,
     Review,
+    Rules,
     State,
     TokenRefused,
+    Verdict,
 )
-from mesh.worker.forge.rest import WRITING, Rest, login, own_pull, seconds, text, unless
+from mesh.worker.forge.rest import WRITING, Rest, comment_in, login, own_pull, seconds, text, unless
 
 #: Actions names a job `WORKFLOW / JOB (EVENT)`, and the event differs on the target.
 _ACTION: Final = re.compile(r"(.* / (.*)) \([a-z_]+\)")
+_FAST_FORWARD: Final = "fast-forward-only"
+_METHODS: Final = {
+    "merge": "allow_merge_commits",
+    "squash": "allow_squash_merge",
+    "rebase": "allow_rebase",
+    "rebase-merge": "allow_rebase_explicit",
+    _FAST_FORWARD: "allow_fast_forward_only_merge",
+}
 
 
 @frozen
@@ -69,9 +82,29 @@ class Gitea(Rest):
         # That lookup misses a pull request with another base, and the later one of two.
         return next((pull for pull in self.open_pulls() if pull.branch == branch), found)
 
-    def merge(self, pull: PullRequest, *, squash: bool) -> MergeRefusal | None:
-        usual = self.http.get(self.path(), lambda it: it.get("default_merge_style") or "merge")
-        document = {"Do": "squash" if squash else usual, "head_commit_id": pull.head}
+    def pull(self, number: int) -> PullRequest:
+        # Gitea tells only when asked to merge, and passes over no rule without `force_merge`.
+        return evolve(Rest.pull(self, number), merge_state=MergeState.CLEAN)
+
+    def rules(self, branch: str) -> Rules:
+        def methods(found: Any) -> tuple[str, ...]:
+            allowed = (name for name, key in _METHODS.items() if found.get(key))
+            return tuple(sorted(allowed, key=lambda it: it != found.get("default_merge_style")))
+
+        path = self.path(f"/branches/{quote(branch)}")
+        approvals = self.http.get(path, lambda it: int(it.get("required_approvals") or 0))
+        return Rules(approvals=approvals, methods=self.http.get(self.path(), methods))
+
+    def dequeued(self, pull: PullRequest) -> None:
+        """Gitea has no merge queue."""
+
+    def merge(self, pull: PullRequest, methods: Sequence[str]) -> MergeRefusal | None:
+        # Gitea answers 500 if it cannot fast-forward.
+        if methods[0] == _FAST_FORWARD and self.http.get(
+            self.path(f"/pulls/{pull.number}"), lambda it: it["merge_base"] != it["base"]["sha"]
+        ):
+            return MergeRefusal(f"{pull.base} takes only fast-forwards", is_behind=True)
+        document = {"Do": methods[0], "head_commit_id": pull.head}
         try:
             self.http.send("POST", self.path(f"/pulls/{pull.number}/merge"), document)
         except ForgeRefused as error:
@@ -113,14 +146,40 @@ class Gitea(Rest):
         return ""
 
     def notes(self, number: int, review: Review) -> list[Note]:
-        def parse(found: Any) -> Note | None:
-            # A reply is filed under the review that it answers, regardless of its author.
-            if login(found["user"]) != review.author:
-                return None
-            line = int(found["position"] or found["original_position"]) or None
-            return Note(path=text(found["path"]), line=line, body=text(found["body"]))
+        # A reply is filed under the review that it answers, regardless of its author.
+        earlier = [it for it, _ in self.all_reviews(number) if it.id < review.id]
+        own = (it for it in earlier if it.author == review.author)
+        is_comment = review.verdict is Verdict.COMMENTED
+        since_s = max(
+            (it.at_s for it in own if is_comment or it.verdict is not Verdict.COMMENTED), default=0
+        )
+        replies = [
+            note
+            for other in earlier
+            for note, at_s in self._notes_by(review.author, number, other)
+            if note.answers and since_s < at_s <= review.at_s
+        ]
+        return [*replies, *(note for note, _ in self._notes_by(review.author, number, review))]
 
-        return self.http.pages(self.path(f"/pulls/{number}/reviews/{review.id}/comments"), parse)
+    def _notes_by(self, author: str, number: int, review: Review) -> Iterator[tuple[Note, float]]:
+        """Yield the comments of *author* that are filed under *review*, each with its time."""
+
+        def parse(found: Any) -> tuple[Comment, Note, float]:
+            new, old = int(found["position"] or 0), int(found["original_position"] or 0)
+            note = Note(
+                path=text(found["path"]),
+                line=new or old or None,
+                is_on_old=bool(old and not new),
+                body=text(found["body"]),
+            )
+            return comment_in(found), note, seconds(found["created_at"])
+
+        listed = self.http.pages(self.path(f"/pulls/{number}/reviews/{review.id}/comments"), parse)
+        threads: dict[Note, Comment] = {}
+        for comment, note, at_s in sorted(listed, key=lambda it: it[0].id):
+            first = threads.setdefault(evolve(note, body=""), comment)
+            if comment.author == author:
+                yield evolve(note, answers=None if first is comment else first), at_s
 
     def labelling(self, number: int, label: str) -> Labelling | None:
         def parse(found: Any) -> Labelling | None:

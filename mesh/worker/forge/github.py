@@ -2,43 +2,43 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Sequence
 from typing import Any, ClassVar, Final
 from urllib.parse import quote
 
-from attrs import frozen
+from attrs import evolve, field, frozen
 
 from mesh.worker.clock import SYSTEM, Clock
+from mesh.worker.forge import github_rules
+from mesh.worker.forge.github_checks import Checks
 from mesh.worker.forge.http import Http
 from mesh.worker.forge.protocol import (
+    Comment,
     ForgeRefused,
     Job,
     Labelling,
     MergeRefusal,
+    MergeState,
     Note,
     PullRequest,
-    Result,
     Review,
+    Rules,
     State,
 )
-from mesh.worker.forge.rest import Rest, login, own_pull, seconds, text, unless
+from mesh.worker.forge.rest import Rest, comment_in, login, own_pull, seconds, text, unless
 
 #: The pause between two writes that GitHub asks for.
 WRITE_GAP_S: Final = 1.0
 #: How often a merge that runs in the background is asked for its result, a write's gap apart.
 _MERGE_POLLS_MAX: Final = 5
-_METHODS: Final = {
-    "merge": "allow_merge_commit",
-    "squash": "allow_squash_merge",
-    "rebase": "allow_rebase_merge",
-}
-_CONCLUSIONS: Final[dict[str | None, Result]] = {
-    "success": Result.PASSED,
-    "neutral": Result.PASSED,
-    "skipped": Result.PASSED,
-    "failure": Result.FAILED,
-    "timed_out": Result.FAILED,
-    None: Result.PENDING,
-}
+#: Only an administrator may read that classic protection forbids a method. Others learn it so.
+_ABOUT_METHOD: Final = re.compile(
+    r"(merge commits|merges|merge method).* not (allowed|enabled)|linear history"
+    r"|not contain merge commits|can't be rebased",
+    re.IGNORECASE,
+)
+_QUEUE_EVENTS: Final = ("added_to_merge_queue", "removed_from_merge_queue")
 
 
 @frozen
@@ -53,6 +53,12 @@ class GitHub(Rest):
         *hosted_token_variables,
     )
     newest_first: ClassVar = {"sort": "updated", "direction": "desc"}
+
+    _checks: Checks = field(init=False, repr=False, eq=False)
+
+    @_checks.default
+    def _own_checks(self) -> Checks:
+        return Checks(self)
 
     @classmethod
     def at(cls, api: str, slug: str, token: str, clock: Clock = SYSTEM) -> GitHub:
@@ -69,15 +75,23 @@ class GitHub(Rest):
         found = (pull for pull in self.http.pages(path, own_pull) if pull.branch == branch)
         return max(found, key=lambda pull: (pull.state is State.OPEN, pull.number), default=None)
 
-    def merge(self, pull: PullRequest, *, squash: bool) -> MergeRefusal | None:
-        # The older endpoint would let an administrator's token pass over the rules.
-        if pull.is_behind or pull.is_blocked:
-            rule = "an up-to-date branch" if pull.is_behind else "a review or a check"
-            return MergeRefusal(f"the rules of {pull.base} require {rule}", pull.is_behind)
-        allowed = self.http.get(
-            self.path(), lambda it: [name for name, key in _METHODS.items() if it.get(key)]
-        )
-        method = "squash" if squash else next(iter(allowed), "merge")
+    def verify(self) -> list[str]:
+        remarks = Rest.verify(self)
+        self._checks.verify()
+        return remarks
+
+    def rules(self, branch: str) -> Rules:
+        return evolve(github_rules.read(self, branch), hides_checks=self._checks.are_hidden)
+
+    def merge(self, pull: PullRequest, methods: Sequence[str]) -> MergeRefusal | None:
+        refusal = None
+        for method in methods:
+            refusal = self._merge(pull, method)
+            if refusal is None or not _ABOUT_METHOD.search(refusal.reason):
+                break
+        return refusal
+
+    def _merge(self, pull: PullRequest, method: str) -> MergeRefusal | None:
         path, document = self.path(f"/pulls/{pull.number}/merge"), {"sha": pull.head}
         try:
             with unless(404):
@@ -85,7 +99,11 @@ class GitHub(Rest):
                     return self._merge_async(path, {**document, "merge_method": method})
                 # A merge queue has a method of its own.
                 return self._merge_async(path, document)
-            # Older Enterprise servers have only this endpoint.
+            # Some servers have only this endpoint, where an administrator passes over the rules.
+            state = self.pull(pull.number).merge_state
+            if state not in {MergeState.CLEAN, MergeState.UNSTABLE}:
+                reason = f"the forge gives its state as {state}"
+                return MergeRefusal(reason, state is MergeState.BEHIND)
             self.http.send("PUT", path, {**document, "merge_method": method})
         except ForgeRefused as error:
             return MergeRefusal(error.reason or error.message)
@@ -110,12 +128,21 @@ class GitHub(Rest):
         path = self.path(f"/pulls/{pull.number}/update-branch")
         self.http.send("PUT", path, {"expected_head_sha": pull.head})
 
+    def dequeued(self, pull: PullRequest) -> list[Job] | None:
+        def parse(found: Any) -> tuple[int, bool, float] | None:
+            if found["event"] not in _QUEUE_EVENTS:
+                return None
+            is_added = found["event"] == _QUEUE_EVENTS[0]
+            return int(found["id"]), is_added, seconds(found["created_at"])
+
+        events = sorted(self.http.pages(self.listing(f"/issues/{pull.number}/events"), parse))
+        if not events or events[-1][1]:
+            return None
+        added_s = max((at_s for _, is_added, at_s in events if is_added), default=0.0)
+        return self._checks.failed_in_queue(pull.number, added_s)
+
     def jobs(self, commit: str) -> list[Job]:
-        found = self.http.pages(self.listing(f"/commits/{commit}/check-runs"), _run, "check_runs")
-        # A run that a newer one has cancelled stays listed, in a check suite of its own.
-        decided = {job.name for job in found if job.result is not Result.STOPPED}
-        runs = [job for job in found if job.result is not Result.STOPPED or job.name not in decided]
-        return [*runs, *self.statuses(commit)]
+        return [*self._checks.jobs(commit), *self.statuses(commit)]
 
     def log(self, commit: str, job: Job) -> str:  # noqa: ARG002
         if job.handle is not None:
@@ -124,14 +151,28 @@ class GitHub(Rest):
         return ""
 
     def notes(self, number: int, review: Review) -> list[Note]:
-        def parse(found: Any) -> Note | None:
-            if found["pull_request_review_id"] != review.id or found.get("in_reply_to_id"):
-                return None
-            line = found.get("line") or found.get("original_line")
-            return Note(path=text(found["path"]), line=line and int(line), body=text(found["body"]))
+        def parse(found: Any) -> tuple[Comment, Note, object, object]:
+            # The current lines are null once the code has changed.
+            age = "" if found.get("line") else "original_"
+            line, first = found.get(f"{age}line"), found.get(f"{age}start_line")
+            note = Note(
+                path=text(found["path"]),
+                line=line and int(line),
+                first_line=first and int(first),
+                is_on_old=found.get("side") == "LEFT",
+                body=text(found["body"]),
+            )
+            thread = found.get("in_reply_to_id")
+            return comment_in(found), note, found["pull_request_review_id"], thread and int(thread)
 
         # The list of one review's comments has positions in the diff instead of lines.
-        return self.http.pages(self.listing(f"/pulls/{number}/comments"), parse)
+        listed = self.http.pages(self.listing(f"/pulls/{number}/comments"), parse)
+        comments: dict[object, Comment] = {comment.id: comment for comment, *_ in listed}
+        return [
+            evolve(note, answers=comments.get(thread))
+            for _, note, of, thread in listed
+            if of == review.id
+        ]
 
     def labelling(self, number: int, label: str) -> Labelling | None:
         def parse(found: Any) -> Labelling | None:
@@ -142,16 +183,3 @@ class GitHub(Rest):
 
         events = self.http.pages(self.listing(f"/issues/{number}/events"), parse)
         return max(events, key=lambda event: event.id, default=None)
-
-
-def _run(found: Any) -> Job:
-    output = (text(found["output"][key]) for key in ("title", "summary", "text"))
-    is_action = (found["app"] or {}).get("slug") == "github-actions"
-    return Job(
-        name=text(found["name"]),
-        result=_CONCLUSIONS.get(found["conclusion"], Result.STOPPED),
-        summary="\n".join(filter(None, output)),
-        url=text(found["html_url"]),
-        updated_s=seconds(found["completed_at"] or found["started_at"]),
-        handle=str(int(found["id"])) if is_action else None,
-    )

@@ -27,6 +27,7 @@ from mesh.worker.forge.protocol import (
     ForgeDown,
     ForgeRefused,
     RateLimited,
+    RequestFailed,
     TokenRefused,
 )
 
@@ -88,6 +89,7 @@ class Http:
         headers: Sent to the origin of *root* only.
         write_gap_s: The pause between two writes; with 0, writes are not limited at all.
         has_all_links: Whether a list without a `Link` header is complete.
+        renew: Returns a new token for one that is refused.
     """
 
     root: str
@@ -95,6 +97,8 @@ class Http:
     write_gap_s: float = 0.0
     clock: Clock = SYSTEM
     has_all_links: bool = True
+    renew: Callable[[], str] | None = None
+    _renewals: Backoff = field(factory=Backoff)
     _cache: dict[str, Answer] = field(factory=dict, repr=False)
     _writes: deque[float] = field(factory=lambda: deque(maxlen=WRITES_PER_HOUR_MAX))
     _resume_at_s: float = 0.0
@@ -144,7 +148,7 @@ class Http:
         try:
             return parse(json.loads(answer.body or "null"))
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
-            raise ForgeDown(
+            raise RequestFailed(
                 f"{self.host} gave an answer of an unexpected form ({type(error).__name__})",
                 hint="if this lasts, check --forge-url, and any proxy in between",
             ) from None
@@ -158,6 +162,8 @@ class Http:
             known = self._cache.get(path) if is_cached else None
             condition = {"If-None-Match": known.headers["ETag"]} if known else {}
             answer = self.exchange(method, path, document, condition, is_text=is_text)
+            if answer.status == 401 and self._has_renewed():
+                answer = self.exchange(method, path, document, condition, is_text=is_text)
             if known is not None and answer.status == 304:
                 answer = known
             if not 200 <= answer.status < 300:
@@ -166,6 +172,14 @@ class Http:
             if is_cached:
                 self._remember(path, answer)
             return answer
+
+    def _has_renewed(self) -> bool:
+        if self.renew is None or not self._renewals.is_due(self.clock.now()):
+            return False
+        self._renewals.pause(self.clock.now(), PAUSE_S, PAUSE_S)
+        scheme = self.headers["Authorization"].split()[0]
+        self.headers = {**self.headers, "Authorization": f"{scheme} {self.renew()}"}
+        return True
 
     def _remember(self, path: str, answer: Answer) -> None:
         self._cache.pop(path, None)
@@ -204,11 +218,13 @@ class Http:
             return self._rate_limited(self._resume_at_s)
         if status >= 500 or status == 408:
             self._resume_at_s = self.clock.now() + (asked_s or 0.0)
-            return ForgeDown(message, hint="it is tried again")
+            return RequestFailed(message, hint="it is tried again")
         if status == 401:
             return TokenRefused(message, hint="restart the command with a valid token")
+        needed = answer.headers.get("X-Accepted-GitHub-Permissions", "")[:200]
+        needed = needed or "write access to contents, pull requests and issues"
         hints = {
-            403: "give the token write access to contents, pull requests and issues",
+            403: f"give the token {needed}",
             404: "check that the token can see the repository",
         }
         return ForgeRefused(message, status=status, reason=reason, hint=hints.get(status, ""))

@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Any
 from attrs import define, evolve
 
 from mesh.core.errors import Unavailable
-from mesh.worker.forge import text
+from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
+from mesh.worker.git.change import Change
+from mesh.worker.git.pull_branch import since_replaced
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
@@ -82,22 +84,41 @@ class Proposal:
         )
 
     def extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
-        """Add the commits that people have pushed to the pull request."""
-        merger, repository = self.judge.merger, self.server.repository
+        """Keep what people have pushed to the pull request, and leave out what they removed."""
+        repository = self.server.repository
         record, old = self._brief["pull_request"], self.server.link.known(self._branch)
+        rest = record and old and since_replaced(self.server, record, old, vetted.commit, [tip])
         own = closing_nothing(repository, vetted.commit, tip, *filter(None, [old]))
-        self._old, self._own, self._head = old, own, own
-        is_foreign = old != (record and record["own"])
-        if old is not None and is_foreign and not repository.contains(own, old):
-            both = old if repository.contains(old, own) else merger.merge(old, own)
-            if isinstance(both, list):
-                reason = f"it conflicts with commits added to its pull request: {name_files(both)}"
-                return Rejected(reason, "conflict", tuple(both))
-            if both != old:
-                message = "Merge the agent's latest work\n"
-                both = merger.commit(merger.tree_of(both), [old, own], message, author_of=None)
-            self._head = both
-        return evolve(vetted, commit=self._head)
+        head: str | list[str] = own
+        if old is not None and old != own:
+            if rest:
+                head = self._replayed(rest, old, tip)
+            elif old != (record and record["own"]):
+                head = self._merged(old, own, "Merge the agent's latest work\n")
+        if isinstance(head, list):
+            reason = f"it conflicts with commits added to its pull request: {name_files(head)}"
+            return Rejected(reason, "conflict", tuple(head))
+        self._old, self._own, self._head = old, own, head
+        return evolve(vetted, commit=head)
+
+    def _merged(self, old: str, other: str, message: str) -> str | list[str]:
+        merger, repository = self.judge.merger, self.server.repository
+        for newer, older in ((other, old), (old, other)):
+            if repository.contains(newer, older):
+                return newer
+        both = merger.merge(old, other)
+        if isinstance(both, list):
+            return both
+        return merger.commit(merger.tree_of(both), [old, other], message, author_of=None)
+
+    def _replayed(self, change: Change, old: str, tip: str) -> str | list[str]:
+        onto = self._merged(old, tip, f"Merge {self.server.branch}\n")
+        if isinstance(onto, list) or not change.files():
+            return onto
+        replayed = change.replayed(onto, "Add the agent's latest work\n")
+        if isinstance(replayed, list):
+            return replayed
+        return replayed.commit if replayed.files() else onto
 
     def prepare(self, merge: str) -> None:
         """Do nothing: the pre-push hook must see the branch, not its merge."""
@@ -113,17 +134,25 @@ class Proposal:
             listed = text.block("\n".join(candidate.check_files))
             remarks.append(f"**This changes files that define the check:**\n\n{listed}")
         check, short = command_of(self.judge.merger.check), self.delivery["short"]
-        body = text.description(short, self._brief, check, remarks)
+        sections = text.sections(self._brief, check, remarks)
         if pull is None or not (is_open or self._reopen(pull)):
             title, is_new = text.title(self.delivery["title"], short), True
+            body = text.description(short, self._brief, sections)
             pull = self.forge.create_pull(branch=self._branch, base=base, title=title, body=body)
         else:
             is_new = False
-            if pull.body != body:
-                self.forge.edit_pull(pull.number, body=body)
-        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False}
+            self._describe(self.forge.pull(pull.number), sections)
+        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False, "has_turn": False}
         self._record(pull, self.delivery["commit"], own=self._own, head=self._head, **fresh)
         return Proposed(pull.url, is_new)
+
+    def _describe(self, pull: PullRequest, sections: dict[str, str]) -> None:
+        """Add what is new to the description. People write there too, so nothing is replaced."""
+        addition = text.addition(pull.body, self._head, sections)
+        if len(pull.body) + len(addition) > text.DESCRIPTION_CHARACTERS_MAX:
+            issues.set_status(self.forge, pull.number, addition.strip())
+        elif addition:
+            self.forge.edit_pull(pull.number, body=pull.body + addition)
 
     def _reopen(self, pull: PullRequest) -> bool:
         with unless(409, 412, 422):

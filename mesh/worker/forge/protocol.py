@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from enum import StrEnum, auto
 from typing import Protocol
@@ -17,6 +18,12 @@ class ForgeDown(Obstacle, Unavailable):
 
     code = "forge_unavailable"
     is_shared = True
+
+
+class RequestFailed(ForgeDown):
+    """The forge is there, but has failed on one request. Others may succeed."""
+
+    is_shared = False
 
 
 class RateLimited(ForgeDown):
@@ -65,6 +72,16 @@ class Result(StrEnum):
     PASSED = auto()
 
 
+class MergeState(StrEnum):
+    """What the forge says of merging now. If `UNSTABLE`, an optional check has not passed."""
+
+    UNKNOWN = auto()
+    BLOCKED = auto()
+    BEHIND = auto()
+    UNSTABLE = auto()
+    CLEAN = auto()
+
+
 class Verdict(StrEnum):
     """What a review says."""
 
@@ -80,7 +97,7 @@ class PullRequest:
 
     Attributes:
         may_conflict: A forge says this late, and Gitea also while it is still finding out.
-        is_blocked: The forge says that its rules forbid a merge now.
+        base_tip: Where the forge last saw *base*.
     """
 
     number: int
@@ -95,15 +112,42 @@ class PullRequest:
     merge_commit: str | None = None
     is_draft: bool = False
     may_conflict: bool = False
-    is_blocked: bool = False
-    is_behind: bool = False
+    merge_state: MergeState = MergeState.UNKNOWN
+    base_tip: str = ""
+    merged_s: float = math.inf
+
+
+@frozen(kw_only=True)
+class Rules:
+    """
+    What a branch demands of a merge, as far as the token may read it. The forge may demand more.
+
+    Attributes:
+        checks: The names of the jobs that must report.
+        others: In words, the rules that only the forge can evaluate.
+        methods: The allowed methods, the preferred one first.
+        hides_checks: The token cannot read the checks of apps.
+    """
+
+    approvals: int = 0
+    checks: tuple[str, ...] = ()
+    others: tuple[str, ...] = ()
+    methods: tuple[str, ...] = ("merge", "squash", "rebase")
+    hides_checks: bool = False
 
 
 @frozen(kw_only=True)
 class Job:
-    """The latest result of one CI job on a commit. *handle* is for the adapter to find its log."""
+    """
+    The latest result of one CI job on a commit.
+
+    Attributes:
+        workflow: Tells jobs of one name apart.
+        handle: For the adapter to find its log.
+    """
 
     name: str
+    workflow: str = ""
     result: Result
     summary: str = ""
     url: str = ""
@@ -113,21 +157,37 @@ class Job:
 
 @frozen(kw_only=True)
 class Review:
-    """A submitted review that has not been dismissed."""
+    """A submitted review that is not dismissed. *is_heard*: its text may go to an agent."""
 
     id: int
     author: str
     verdict: Verdict
     body: str
+    at_s: float = 0.0
+    is_heard: bool = True
+
+    @property
+    def is_by_app(self) -> bool:
+        return self.author.endswith("[bot]")
 
 
 @frozen(kw_only=True)
 class Note:
-    """A review's comment on a line, or on a whole file."""
+    """
+    A review's comment on lines, or on a whole file.
+
+    Attributes:
+        first_line: Where it starts, if that is before *line*.
+        is_on_old: The lines are those of the file before the change.
+        answers: The first comment of its thread, if it is a reply.
+    """
 
     path: str
     line: int | None
     body: str
+    first_line: int | None = None
+    is_on_old: bool = False
+    answers: Comment | None = None
 
 
 @frozen(kw_only=True)
@@ -181,6 +241,11 @@ class Forge(Protocol):
     def identity(self) -> str:
         """Return the id of the repository, which survives its renaming."""
 
+    def verify(self) -> Sequence[str]:
+        """Raise TokenRefused if the token cannot read CI; return what else a user should know."""
+
+    def rules(self, branch: str) -> Rules: ...
+
     def can_write(self, user: str) -> bool: ...
 
     def may_be_writer(self, user: str) -> bool:
@@ -203,8 +268,15 @@ class Forge(Protocol):
     def edit_pull(self, number: int, **fields: str) -> None:
         """Change its `body`, its `base`, or its `state` to `open` or `closed`."""
 
-    def merge(self, pull: PullRequest, *, squash: bool) -> MergeRefusal | None:
-        """Merge or enqueue exactly `pull.head`, if the rules allow. `pull` tells the outcome."""
+    def merge(self, pull: PullRequest, methods: Sequence[str]) -> MergeRefusal | None:
+        """
+        Merge or enqueue exactly `pull.head`, by the first of *methods* that the forge allows.
+
+        No privilege of the token passes over a rule. `pull` tells the outcome.
+        """
+
+    def dequeued(self, pull: PullRequest) -> Sequence[Job] | None:
+        """If the merge queue has dropped *pull*, return the jobs that failed there."""
 
     def update_branch(self, pull: PullRequest) -> None:
         """Have the forge merge the target into the pull request's branch."""
@@ -215,10 +287,10 @@ class Forge(Protocol):
         """Return the end of a job's log; empty if the forge does not have it."""
 
     def reviews(self, number: int) -> Sequence[Review]:
-        """List the reviews, oldest first."""
+        """List the reviews, oldest first. A dismissal ends its author's earlier verdicts too."""
 
     def notes(self, number: int, review: Review) -> Sequence[Note]:
-        """List a review's comments, without replies to earlier ones."""
+        """List a review's comments, with its replies in earlier threads."""
 
     def issues(self, label: str) -> Sequence[Issue]:
         """List the open issues that have *label*."""

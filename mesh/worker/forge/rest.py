@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from datetime import datetime
 from typing import Any, ClassVar, Final
 from urllib.parse import quote, urlencode
@@ -14,6 +15,7 @@ from mesh.worker.forge.protocol import (
     ForgeRefused,
     Issue,
     Job,
+    MergeState,
     PullRequest,
     Result,
     Review,
@@ -30,6 +32,8 @@ _VERDICTS: Final = {
     "COMMENTED": Verdict.COMMENTED,
     "COMMENT": Verdict.COMMENTED,
 }
+#: GitHub documents no list of these. Any other one is not known to allow a merge.
+_MERGE_STATES: Final = {**{it.value: it for it in MergeState}, "has_hooks": MergeState.CLEAN}
 _RESULTS: Final = {"pending": Result.PENDING, "failure": Result.FAILED, "error": Result.FAILED}
 
 
@@ -72,6 +76,13 @@ class Rest:
     def identity(self) -> str:
         return self.http.get(self.path(), lambda found: str(int(found["id"])))
 
+    def verify(self) -> list[str]:
+        remark = (
+            f"{self.slug} is a fork, and pull requests open there, not upstream — to open them "
+            "upstream, name a remote for it that accepts branches named mesh/*: --via REMOTE"
+        )
+        return [remark] if self.http.get(self.path(), lambda it: it.get("fork") is True) else []
+
     def can_write(self, user: str) -> bool:
         with unless(404):
             path = self.path(f"/collaborators/{quote(user, safe='')}/permission")
@@ -111,6 +122,20 @@ class Rest:
         self.http.send("PATCH", self.path(f"/pulls/{number}"), fields)
 
     def reviews(self, number: int) -> list[Review]:
+        standing: list[Review] = []
+        for review, is_dismissed in self.all_reviews(number):
+            if not is_dismissed:
+                standing.append(review)
+            elif review.verdict is not Verdict.COMMENTED:
+                standing = [
+                    it
+                    for it in standing
+                    if it.author != review.author or it.verdict is Verdict.COMMENTED
+                ]
+        return standing
+
+    def all_reviews(self, number: int) -> list[tuple[Review, bool]]:
+        """List the submitted reviews, each with whether it is dismissed."""
         return self.http.pages(self.listing(f"/pulls/{number}/reviews"), _review)
 
     def statuses(self, commit: str) -> list[Job]:
@@ -135,10 +160,7 @@ class Rest:
         self.http.send("PATCH", self.path(f"/issues/{number}"), {"state": "closed"})
 
     def comments(self, number: int) -> list[Comment]:
-        return self.http.pages(
-            self.listing(f"/issues/{number}/comments"),
-            lambda it: Comment(id=int(it["id"]), author=login(it["user"]), body=text(it["body"])),
-        )
+        return self.http.pages(self.listing(f"/issues/{number}/comments"), comment_in)
 
     def add_comment(self, number: int, body: str) -> None:
         path = self.path(f"/issues/{number}/comments")
@@ -195,8 +217,9 @@ def pull_in(found: Any) -> PullRequest:
         merge_commit=_commit(merge) if merge else None,
         is_draft=found.get("draft") is True,
         may_conflict=found.get("mergeable") is False,
-        is_blocked=found.get("mergeable_state") == "blocked",
-        is_behind=found.get("mergeable_state") == "behind",
+        merge_state=_MERGE_STATES.get(found.get("mergeable_state"), MergeState.UNKNOWN),
+        base_tip=text(found["base"].get("sha")),
+        merged_s=seconds(found["merged_at"]) or math.inf,
     )
 
 
@@ -206,11 +229,23 @@ def own_pull(found: Any) -> PullRequest | None:
     return pull_in(found) if source and source["id"] == found["base"]["repo"]["id"] else None
 
 
-def _review(found: Any) -> Review | None:
-    if found.get("dismissed") or found["state"] not in _VERDICTS:
+def _review(found: Any) -> tuple[Review, bool] | None:
+    # GitHub no longer says what a dismissed review was, but a comment cannot be dismissed.
+    is_dismissed = found["state"] == "DISMISSED"
+    if (verdict := Verdict.APPROVED if is_dismissed else _VERDICTS.get(found["state"])) is None:
         return None
-    verdict, author = _VERDICTS[found["state"]], login(found["user"])
-    return Review(id=int(found["id"]), author=author, verdict=verdict, body=text(found["body"]))
+    review = Review(
+        id=int(found["id"]),
+        author=login(found["user"]),
+        verdict=verdict,
+        body=text(found["body"]),
+        at_s=seconds(found.get("submitted_at")),
+    )
+    return review, is_dismissed or bool(found.get("dismissed"))
+
+
+def comment_in(found: Any) -> Comment:
+    return Comment(id=int(found["id"]), author=login(found["user"]), body=text(found["body"]))
 
 
 def _status(found: Any) -> Job:

@@ -10,7 +10,14 @@ from attrs import evolve, field, frozen
 
 from mesh.core.errors import UsageError
 from mesh.observe import masking
-from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location, connect, find_tokens
+from mesh.worker.forge.discovery import (
+    TOKEN_VARIABLES,
+    Location,
+    connect,
+    find_tokens,
+    printed_token,
+)
+from mesh.worker.forge.evidence import Preferences
 from mesh.worker.forge.writer import Writer
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.landing.lander import Lander
@@ -42,9 +49,24 @@ class ForgeSettings:
                 "--pull-request needs a git server, so it cannot be combined with --via mesh",
                 hint="name the git remote of the forge: --via REMOTE",
             )
-        address = self.url or server.repository.git("remote", "get-url", "--", server.via)
-        location = Location.parse(address)
-        tokens = find_tokens(location, self.variables)
+        git, clock = server.repository.git, lander.shell.clock
+        location = (
+            Location.parse(self.url)
+            if self.url
+            else Location.of_remote(git("remote", "get-url", "--", server.via))
+        )
+
+        def setting(name: str) -> list[str]:
+            listed = git.run("config", "-z", "--get-all", f"mesh.{name}").output
+            return list(filter(None, listed.split("\0")))
+
+        commands = setting("forgeTokenCommand")
+        renew = partial(printed_token, commands[-1]) if commands else None
+        tokens = (
+            dict.fromkeys(TOKEN_VARIABLES, renew())
+            if renew
+            else find_tokens(location, self.variables)
+        )
         masking.WITHHELD.update(tokens)
         # Git's credential helper may be `gh`, which reads the token from the environment.
         server.link.secrets = self.variables
@@ -53,9 +75,10 @@ class ForgeSettings:
         lander.route = writer = Writer(
             lander,
             server=server,
-            connect=cache(partial(connect, location, tokens, lander.shell.clock))
-            if tokens
-            else None,
+            connect=cache(partial(connect, location, tokens, clock, renew)) if tokens else None,
+            preferences=Preferences(
+                ignored_jobs=tuple(setting("ignoreJob")), review_apps=tuple(setting("reviewApp"))
+            ),
             poll_s=self.poll_s,
             merges=self.merge,
             label=self.label and self.label.lower(),

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import PullRequestBrief
 
 BREAK: Final = "\u200b"
-#: Each quoted text of a description, which GitHub limits to 65,536 characters in all.
+#: A description, which GitHub limits to 65,536 characters, and each quoted text in it.
+DESCRIPTION_CHARACTERS_MAX: Final = 65_000
 QUOTE_CHARACTERS_MAX: Final = 10_000
 #: One part of feedback, which is what a prompt takes of a reason or a comment; and the parts.
 PART_CHARACTERS_MAX: Final = 3_800
@@ -34,7 +35,26 @@ _CLOSING: Final = re.compile(
     rf"\b(?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[:\s]*\S{{0,300}}?{_REFERENCE}",
     re.IGNORECASE,
 )
-_INVISIBLE: Final = re.compile(r"<!--.*?(?:-->|\Z)|[\U000e0000-\U000e007f]", re.DOTALL)
+_TAG_CHARACTERS: Final = re.compile(r"[\U000e0000-\U000e007f]")
+_COMMENT: Final = re.compile(r"<!--.*?(?:-->|\Z)", re.DOTALL)
+#: What decides in CommonMark whether `<!--` starts a comment. Where in doubt, it does.
+_MARKUP: Final = re.compile(
+    r"""
+    (?P<code>
+        ^(?P<indent>[ ]*) (?P<fence>`{3,}+(?![^\n]*`)|~{3,}+) [^\n]*
+        (?: \n(?![ ]*(?P=fence)[`~]*[ ]*$) (?:(?P=indent)[^\n]*|[ ]*$) )*+
+        (?: \n[ ]*(?P=fence)[`~]*[ ]*$ )?
+      | \\[`<\\]
+      | (?P<ticks>`++) (?:[^\n]*?[^`\n](?P=ticks)(?!`))?
+    )
+    | ^[ >*+\-\d.)]*+ (?:
+        <!--.*?(?:-->|\Z)
+      | </?[a-zA-Z][\w-]*+[\s/>] (?: <!--.*?(?:-->|\Z) | (?!\n[ ]*\n). )*+
+    )
+    | <!--(?:(?!\n[ ]*\n).)*?-->
+    """,
+    re.DOTALL | re.MULTILINE | re.VERBOSE,
+)
 _LOG_NOISE: Final = re.compile(r"(?m)^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?|\x1b\[[0-9;]*[A-Za-z]")
 
 
@@ -49,7 +69,8 @@ def without_closing(message: str) -> str:
 
 def visible(markdown: str) -> str:
     """Return *markdown* without the comments and tag characters that its readers do not see."""
-    return _INVISIBLE.sub("", markdown)
+    shown = _MARKUP.sub(lambda found: found["code"] or _COMMENT.sub("", found[0]), markdown)
+    return _TAG_CHARACTERS.sub("", shown)
 
 
 def block(text: str) -> str:
@@ -69,9 +90,9 @@ def title(text: str, short: str) -> str:
     return inert(one_line(text))[:250] or f"Task {short}"
 
 
-def description(short: str, brief: PullRequestBrief, check: str | None, remarks: list[str]) -> str:
-    """Return the description of a task's pull request, which has passed *check*."""
-    usage, issue = brief["usage"], brief["issue"]
+def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> dict[str, str]:
+    """Return what to say of a delivery that has passed *check*, by heading."""
+    usage = brief["usage"]
     cost = [f"{usage['runs']} run{'s' * (usage['runs'] != 1)}", f"{usage['seconds']:,.0f} s"]
     cost += [f"{usage['tokens']:,} tokens"] if usage["tokens"] else []
     if usage["cost_usd"] is not None:
@@ -79,19 +100,33 @@ def description(short: str, brief: PullRequestBrief, check: str | None, remarks:
     checked = "None was run."
     if check is not None:
         checked = f"Passed on the merge with the target:\n\n{block(check)}"
-    sections = {
+    return {
         "Task": brief["description"] and block(brief["description"]),
         "Acceptance criteria": brief["acceptance"] and block(brief["acceptance"]),
         "The agent's summary": brief["summary"] and block(brief["summary"]),
         "Local check": "\n\n".join((checked, *remarks)),
         "Cost": ", ".join(cost),
     }
+
+
+def description(short: str, brief: PullRequestBrief, sections: dict[str, str]) -> str:
+    issue = brief["issue"]
     parts = [
         f"Closes #{issue['number']}." if issue else "",
-        *(f"### {heading}\n\n{body}" for heading, body in sections.items() if body),
+        *_missing("", sections),
         f"An agent did this as task `{short}`. Requested changes and failed CI go back to it.",
     ]
     return "\n\n".join(filter(None, parts))
+
+
+def addition(description: str, head: str, sections: dict[str, str]) -> str:
+    """Return what to append to *description* for a later delivery; nothing if it is all there."""
+    missing = _missing(description, sections)
+    return "\n\n".join(("", f"## Update to {head[:12]}", *missing)) if missing else ""
+
+
+def _missing(description: str, sections: dict[str, str]) -> list[str]:
+    return [f"### {name}\n\n{it}" for name, it in sections.items() if it and it not in description]
 
 
 def log_end(log: str, characters: int) -> str:

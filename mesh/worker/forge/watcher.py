@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
-from functools import cache
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, evolve, field
@@ -13,31 +12,52 @@ from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for
-from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
-from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, Review, State, Verdict
+from mesh.worker.forge.decisions import (
+    Merge,
+    Observation,
+    Return,
+    Step,
+    Update,
+    Wait,
+    decide,
+    step_for,
+)
+from mesh.worker.forge.evidence import Evidence
+from mesh.worker.forge.feedback import feedback
+from mesh.worker.forge.protocol import (
+    Forge,
+    ForgeDown,
+    ForgeRefused,
+    MergeState,
+    PullRequest,
+    State,
+)
 from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.server import ServerRemote
-from mesh.worker.git.worktree import name_files
-from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client, as_pairs
 from mesh.worknode.stage import Stage
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask
 
-#: In polls: the time that CI gets to start, and the longest pauses before a pull request is read
-#: again while something is running, or while nothing is; and before a merge is asked for again.
-SETTLE_POLLS: Final = 2
+#: In polls: the longest pauses before a pull request is read again while something is running, or
+#: while nothing is; and before a merge is asked for again.
 PASSING_POLLS_MAX: Final = 2
 IDLE_POLLS_MAX: Final = 20
 MERGE_POLLS_MAX: Final = 120
 #: Requests for one merge after which it needs a person. They span about `MERGE_POLLS_MAX` polls.
 _MERGE_TRIES_MAX: Final = 7
+#: Refusals of one merge that are taken to be passing.
+_PASSING_TRIES_MAX: Final = 2
 _SEEN_MAX: Final = 300
+#: Among a record's keys: one of its commits has had a CI result.
+_HAD_CI: Final = "had-ci"
 _FILES_MAX: Final = 20
-#: Failed jobs whose logs are read, and the room for all of them.
-_LOGS_MAX: Final = 3
-_LOG_CHARACTERS: Final = 3_000
+#: How long an updated pull request keeps the others from being updated. A guess: slow CI.
+TURN_S_MAX: Final = 2 * 3_600.0
+#: The pause before the forge is asked again about what it is just working out. A guess.
+_MOMENT_S: Final = 2.0
 
 
 @define
@@ -46,6 +66,7 @@ class _Repeated:
 
     backoff: Backoff = field(factory=Backoff)
     wait: Wait | None = None
+    error: MeshError | None = None
 
     def pause(self, subject: object, poll_s: float, polls_max: int, now_s: float) -> None:
         # Half a poll early, since only the start of a poll is compared with this.
@@ -58,31 +79,49 @@ class Watcher:
     Acts on one task's pull request at a time.
 
     Attributes:
-        open_merger: Returns a worktree in which to look for conflicts.
         instead_of: Pull requests for this branch are moved to the target.
         count: Receives `landed` or `returned` for each task that this happens to.
     """
 
-    forge: Forge
-    server: ServerRemote
-    open_merger: Callable[[], Merger]
+    evidence: Evidence
     count: Callable[[str], object]
-    poll_s: float
-    merges: bool = False
     squash: bool = False
     instead_of: str | None = None
     _visits: dict[str, _Repeated] = field(factory=dict)
     _requests: dict[str, _Repeated] = field(factory=dict)
+    #: By task: since when the forge has given no merge state, and the last tip and head that were
+    #: found not to be merged.
+    _unknown_since_s: dict[str, float] = field(factory=dict)
+    _unmerged: dict[str, tuple[str, str]] = field(factory=dict)
+    #: The task whose pull request was updated in order to merge next.
+    _turn: str | None = None
+
+    @property
+    def forge(self) -> Forge:
+        return self.evidence.forge
+
+    @property
+    def server(self) -> ServerRemote:
+        return self.evidence.server
+
+    @property
+    def poll_s(self) -> float:
+        return self.evidence.poll_s
 
     @property
     def is_expecting(self) -> bool:
         """Whether CI or a merge is running, after which there may be work."""
         return any(visit.wait and visit.wait.is_passing for visit in self._visits.values())
 
-    def keep_only(self, tasks: Sequence[ForgeTask]) -> None:
-        for memory in (self._visits, self._requests):
-            for task in memory.keys() - {task["id"] for task in tasks}:
-                del memory[task]
+    def begin_poll(self, client: Client, tasks: Sequence[ForgeTask]) -> None:
+        """Forget all but *tasks*, and take from their records what a restart would lose."""
+        for memory in (self._visits, self._requests, self._unknown_since_s, self._unmerged):
+            for gone in memory.keys() - {task["id"] for task in tasks}:
+                del memory[gone]
+        now_s = client.clock.wall()
+        self._turn = next((task["id"] for task in tasks if _has_turn(task, now_s)), None)
+        records = filter(None, (task["pull_request"] for task in tasks))
+        self.evidence.has_ci |= any(_HAD_CI in it["seen"] or it["ci"] != "none" for it in records)
 
     def visit(self, client: Client, task: ForgeTask, listed: Mapping[str, PullRequest]) -> None:
         """Read a task's pull request if it is due, and act. *listed*: the open ones by branch."""
@@ -90,7 +129,7 @@ class Watcher:
         pull, visit = listed.get(branch), self._visits.setdefault(task["id"], _Repeated())
         number = pull.number if pull else record and record["number"]
         state = task["stage"], task["is_claimed"], task["is_proposed"], task["commit"]
-        subject = (*state, pull and (pull.head, pull.updated_s))
+        subject = (*state, pull and (pull.head, pull.updated_s, pull.base_tip))
         if not number or not visit.backoff.is_due(client.clock.now(), subject):
             return
         visit.wait = None
@@ -115,14 +154,13 @@ class Watcher:
         if pull.state is State.OPEN and pull.base == self.instead_of:
             self.forge.edit_pull(pull.number, base=self.server.branch)
             pull = self.forge.pull(pull.number)
-        match step := step_for(
-            pull.state, recorded, Stage(task["stage"] or Stage.WAITING), **flags
-        ):
+        stage = Stage(task["stage"] or Stage.WAITING)
+        if is_known and not task["is_claimed"] and stage not in {Stage.DONE, Stage.CANCELLED}:
+            pull = self._unless_merged_by_hand(client, task, pull)
+        match step := step_for(pull.state, recorded, stage, **flags):
             case Step.NOTHING:
                 pass
             case Step.COMPLETE:
-                if not is_known:
-                    client.call("pull_request_record", {**arguments, "fields": as_pairs(fields)})
                 self._complete(client, task, pull)
             case Step.CLOSE:
                 ending = "was cancelled" if task["stage"] == Stage.CANCELLED else "is done"
@@ -149,12 +187,50 @@ class Watcher:
                 assert_never(step)
         return None
 
+    def _read_again(self, client: Client, pull: PullRequest) -> PullRequest:
+        client.clock.sleep(min(_MOMENT_S, self.poll_s))
+        return self.forge.pull(pull.number)
+
+    def _unless_merged_by_hand(
+        self, client: Client, task: ForgeTask, pull: PullRequest
+    ) -> PullRequest:
+        """Return *pull*; as merged if its change is on the target, which a forge may not notice."""
+        server, record = self.server, task["pull_request"]
+        own = record and record["own"]
+        if pull.state is State.MERGED or pull.base != server.branch or not (own and pull.head):
+            return pull
+        tip = server.known_tip()
+        if pull.state is State.CLOSED or (
+            pull.base_tip not in {"", tip} and not server.repository.contains(tip, pull.base_tip)
+        ):
+            tip = server.fetch(client)
+        if self._unmerged.get(task["id"]) == (tip, pull.head):
+            return pull
+        if (commit := merged_as(server.repository, tip, pull.head, own)) is None:
+            self._unmerged[task["id"]] = tip, pull.head
+            return pull
+        # The forge's own merges reach git first, too.
+        if (later := self._read_again(client, pull)).state is State.MERGED:
+            return later
+        if later.state is State.OPEN:
+            why = f"This change is on `{pull.base}` as {commit}, so task `{task['short']}` is done."
+            issues.set_status(self.forge, pull.number, why)
+            self.forge.edit_pull(pull.number, state="closed")
+        return evolve(pull, state=State.MERGED, merge_commit=commit)
+
     def _complete(self, client: Client, task: ForgeTask, pull: PullRequest) -> None:
         server, record, commit = self.server, task["pull_request"], pull.merge_commit
         if commit is None:
             raise ForgeDown(f"the forge does not say yet as what #{pull.number} was merged")
         server.fetch(client)
         tree = server.repository.git.run("rev-parse", "-q", "--verify", f"{commit}^{{tree}}")
+        fields = {"number": pull.number, "url": pull.url, "branch": pull.branch}
+        # The merge is a fact even if the token cannot read more.
+        with suppress(ForgeRefused):
+            seen = self.evidence.at_merge(pull)
+            fields |= {"ci": seen.ci, "review": seen.review}
+        if record is None or not fields.items() <= record.items():
+            client.call("pull_request_record", {"node": task["id"], "fields": as_pairs(fields)})
         # First, since nothing comes back to a task that is done.
         if task["issue"] is not None:
             issues.finish(self.forge, task, pull)
@@ -163,6 +239,7 @@ class Watcher:
         landing = {"branch": pull.base, "commit": commit, "head": pull.head or commit}
         arguments = {"node": task["id"], **landing, "tree": tree.output.strip() or None}
         client.call("pull_request_merged", arguments)
+        self._pass_turn(task)
         self.count("landed")
         client.echo(f"✓ merged {_name(task)}  ({commit[:12]} on {pull.base}, #{pull.number})")
 
@@ -177,12 +254,15 @@ class Watcher:
             if pull.head != self.server.link.known(pull.branch):
                 return Wait("", is_passing=True)
         seen = self._observe(client, task, pull)
-        action = decide(seen, merges=self.merges)
-        if isinstance(action, Merge):
-            action = self._merge(client, task, seen)
+        action = decide(seen, merges=self.evidence.merges, squash=self.squash)
+        if isinstance(action, Merge | Update):
+            action = self._request(client, task, seen, action)
+        if isinstance(action, Return) or action.needs_person:
+            self._pass_turn(task)
         fields: dict[str, Any] = {"number": pull.number, "url": pull.url, "head": pull.head}
-        fields |= {"ci": seen.ci, "review": seen.review}
-        fields["seen"] = list(dict.fromkeys([*seen.seen, *action.keys]))[-_SEEN_MAX:]
+        fields |= {"ci": seen.ci, "review": seen.review, "has_turn": self._turn == task["id"]}
+        keys = [*seen.seen, *action.keys, *[_HAD_CI] * bool(seen.jobs)]
+        fields["seen"] = list(dict.fromkeys(keys))[-_SEEN_MAX:]
         if isinstance(action, Return):
             self._return(client, task, seen, action, fields)
             return None
@@ -194,37 +274,24 @@ class Watcher:
         return action
 
     def _observe(self, client: Client, task: ForgeTask, pull: PullRequest) -> Observation:
-        record, now_s, forge = task["pull_request"], client.clock.wall(), self.forge
+        record, key, now_s = task["pull_request"], task["id"], client.clock.now()
         assert record is not None
-        age_s = abs(now_s - record["head_at_ms"] / 1_000) if record["head"] == pull.head else 0
-        seen = Observation(
-            pull=pull,
-            jobs=forge.jobs(pull.head),
-            reviews=list(self._trusted_reviews(pull)),
-            seen=record["seen"],
-            rounds=record["rounds"],
-            now_s=now_s,
-            head_age_s=age_s,
-            is_settled=age_s >= SETTLE_POLLS * self.poll_s,
-        )
-        if pull.base != self.server.branch or not (seen.ci == "failed" or pull.may_conflict):
-            return seen
-        tip = self.server.fetch(client)
-        if pull.may_conflict and self.server.repository.has(pull.head):
-            with closing(self.open_merger()) as merger:
-                merge = merger.merge(tip, pull.head)
-            seen = evolve(seen, conflicts=merge if isinstance(merge, list) else ())
-        return evolve(seen, target_jobs=forge.jobs(tip)) if seen.ci == "failed" else seen
+        seen = self.evidence.observe(client, record, pull)
+        is_ready = self.evidence.merges and seen.is_settled and seen.ci in {"none", "passed"}
+        # GitHub starts to work the state out when it is asked.
+        if is_ready and pull.merge_state is MergeState.UNKNOWN:
+            later = self._read_again(client, pull)
+            if (later.head, later.base, later.state) == (pull.head, pull.base, pull.state):
+                seen = self.evidence.observe(client, record, later)
+        if not is_ready or seen.pull.merge_state is not MergeState.UNKNOWN:
+            self._unknown_since_s.pop(key, None)
+        else:
+            seen = evolve(seen, unknown_s=now_s - self._unknown_since_s.setdefault(key, now_s))
+        return evolve(seen, has_turn=self._turn in {None, key})
 
-    def _trusted_reviews(self, pull: PullRequest) -> Iterator[Review]:
-        can_write = cache(self.forge.can_write)
-        for review in self.forge.reviews(pull.number):
-            if review.verdict is not Verdict.COMMENTED:
-                if can_write(review.author):
-                    yield review
-            # Someone who runs the writer with their own token can only comment.
-            elif review.author == pull.author and self.forge.notes(pull.number, review):
-                yield evolve(review, verdict=Verdict.CHANGES_REQUESTED)
+    def _pass_turn(self, task: ForgeTask) -> None:
+        if self._turn == task["id"]:
+            self._turn = None
 
     def _return(
         self,
@@ -236,7 +303,7 @@ class Watcher:
     ) -> None:
         pull, is_round = seen.pull, action.cause == "review"
         fields["rounds"] = (0 if action.asks else seen.rounds) + is_round
-        items = list(self._feedback(pull, action))
+        items, reviewers = feedback(self.evidence, pull, action)
         question = (
             f"Pull request #{pull.number} still has feedback after {seen.rounds} rounds: "
             f"{pull.url}\nAnswer to let an agent continue, finish it there, or run "
@@ -247,7 +314,7 @@ class Watcher:
             "commit": task["commit"],
             "fields": as_pairs(fields),
             "feedback": text.parts(items, pull.url),
-            "reviewers": sorted({review.author for review in action.reviews}),
+            "reviewers": reviewers,
             "cause": action.cause,
             "files": [valid_unicode(name)[-200:] for name in action.conflicts[:_FILES_MAX]],
             "question": question if action.asks else None,
@@ -256,54 +323,70 @@ class Watcher:
         self.count("returned")
         client.echo(f"{'asked' if action.asks else 'returned'} {_name(task)}  {items[0]}")
 
-    def _feedback(self, pull: PullRequest, action: Return) -> Iterator[str]:
-        kinds = {
-            "requested changes": action.reviews,
-            "failed CI": action.jobs,
-            "a conflict": action.conflicts,
-        }
-        yield f"Pull request #{pull.number} has {' and '.join(k for k in kinds if kinds[k])}."
-        if action.conflicts:
-            yield f"It conflicts with {pull.base} in {name_files(action.conflicts)}."
-        if action.cause == "stale":
-            yield f"The same jobs failed on {pull.base}, whose fix is now merged into your folder."
-        for review in action.reviews:
-            yield f"{review.author} requested changes: {text.visible(review.body)}"
-            for note in self.forge.notes(pull.number, review):
-                place = f"{note.path}:{note.line}" if note.line else note.path
-                yield f"- {place}: {text.visible(note.body)}"
-        room = _LOG_CHARACTERS // max(1, min(len(action.jobs), _LOGS_MAX))
-        for at, job in enumerate(action.jobs):
-            yield f"CI job {job.name[:200]} failed: {job.summary[:room]} {job.url[:300]}"
-            if at < _LOGS_MAX and (log := text.log_end(self.forge.log(pull.head, job), room)):
-                yield f"The end of its log:\n{log}"
-
-    def _merge(self, client: Client, task: ForgeTask, seen: Observation) -> Wait:
+    def _request(
+        self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update
+    ) -> Wait:
+        """Ask for a merge or an update; less and less often, as long as nothing changes."""
         pull, last = seen.pull, self._requests.setdefault(task["id"], _Repeated())
-        subject = pull.head, pull.is_behind, pull.may_conflict, len(seen.reviews), len(seen.jobs)
-        if last.wait is not None and not last.backoff.is_due(client.clock.now(), subject):
-            return last.wait
+        subject = action, pull.head, pull.may_conflict, len(seen.reviews), len(seen.jobs)
+        if not last.backoff.is_due(client.clock.now(), subject):
+            if last.error is not None:
+                raise last.error.with_traceback(None)
+            if last.wait is not None:
+                return last.wait
         # The claim applies what stops a delivery: a pause, a new gate, a revocation.
         client.call("landing_sync", {})
         client.call("landing_claim", {"node": task["id"], "commit": task["commit"]})
+        last.pause(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
+        last.wait = last.error = None
         try:
-            refusal = self.forge.merge(pull, squash=self.squash)
-            if refusal is not None and refusal.is_behind:
-                self.forge.update_branch(pull)
-            elif (after := self.forge.pull(pull.number)).state is State.MERGED:
-                self._complete(client, task, after)
-                return Wait("", needs_person=False)
+            last.wait = self._send(client, task, seen, action, last.backoff.tries)
+        except (ForgeDown, ForgeRefused) as error:
+            last.error = error
+            raise
         finally:
             with suppress(MeshError):
                 client.call("landing_release", {"node": task["id"]})
-        last.pause(subject, self.poll_s, MERGE_POLLS_MAX, client.clock.now())
-        is_recent = last.backoff.tries <= _MERGE_TRIES_MAX
-        last.wait = Wait("is being merged", needs_person=not is_recent, is_passing=is_recent)
-        if refusal is not None and not refusal.is_behind:
-            # Gitea also refuses for the moment in which it looks for conflicts.
-            is_first = last.backoff.tries == 1 and self.poll_s > 0
-            last.wait = Wait(f"cannot be merged yet: {refusal.reason}", is_passing=is_first)
         return last.wait
+
+    def _send(
+        self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update, tries: int
+    ) -> Wait:
+        pull, is_recent = seen.pull, tries <= _MERGE_TRIES_MAX
+        if isinstance(action, Update):
+            self.forge.update_branch(pull)
+            self._turn = task["id"]
+            message = f"is being updated: {pull.base} requires an up-to-date branch"
+            return Wait(message, needs_person=not is_recent, is_passing=is_recent)
+        refusal = self.forge.merge(pull, action.methods)
+        if (after := self.forge.pull(pull.number)).state is State.MERGED:
+            self._complete(client, task, after)
+            return Wait("", needs_person=False)
+        if refusal is None:
+            keys = (seen.key("requested"),)
+            return Wait("is being merged", not is_recent, is_passing=is_recent, keys=keys)
+        if refusal.is_behind:
+            key = seen.key("behind")
+            again = decide(evolve(seen, seen=[*seen.seen, key]), merges=True)
+            wait = self._send(client, task, seen, again, 1) if isinstance(again, Update) else again
+            assert isinstance(wait, Wait)
+            return evolve(wait, keys=(key,))
+        # Gitea also refuses for the moment in which it looks for conflicts.
+        is_early = tries <= _PASSING_TRIES_MAX and self.poll_s > 0
+        return Wait(f"cannot be merged yet: {refusal.reason}", not is_early, is_passing=is_early)
+
+
+def _has_turn(task: ForgeTask, now_s: float) -> bool:
+    """Return whether a pull request was updated in order to merge next, and is on its way."""
+    record, wait = task["pull_request"], task["wait"]
+    return (
+        record is not None
+        and record["has_turn"]
+        and abs(now_s - record["turn_at_ms"] / 1_000) < TURN_S_MAX
+        and wait is not None
+        and wait["code"] in {"pull_request", "checking"}
+        and not wait["needs_person"]
+    )
 
 
 def _name(task: ForgeTask) -> str:

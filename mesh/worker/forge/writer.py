@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.forge.branches import task_of
+from mesh.worker.forge.evidence import Evidence, Preferences
 from mesh.worker.forge.issues import Issues
 from mesh.worker.forge.proposal import Proposal
 from mesh.worker.forge.protocol import Forge
@@ -30,6 +31,8 @@ if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import ForgeTask
     from mesh.features.landing.queue import QueuedDelivery
 
+_PULLS: Final = "pull requests"
+
 
 @define
 class Writer:
@@ -46,6 +49,7 @@ class Writer:
     connect: Callable[[], Forge] | None = field(kw_only=True)
     poll_s: float = field(kw_only=True)
     merges: bool = field(kw_only=True, default=False)
+    preferences: Preferences = field(kw_only=True, factory=Preferences)
     label: str | None = field(kw_only=True, default=None)
     take_over: bool = field(kw_only=True, default=False)
     failure: MeshError | None = None
@@ -70,7 +74,7 @@ class Writer:
             return True  # The first poll may bring tasks.
         has_proposed = self.lander.counts["proposed"] > self._proposed
         is_running = has_proposed or bool(self._watcher and self._watcher.is_expecting)
-        return is_running and self.failure is None and self._duties.get(self._pulls, False)
+        return is_running and _PULLS not in self._errors and self._duties.get(self._pulls, False)
 
     @property
     def _scope(self) -> dict[str, Any]:
@@ -97,11 +101,12 @@ class Writer:
             assert self.connect is not None
             forge, instead_of = self.connect(), self.lander.target.selection.get("instead_of")
             # Its worktree is not one of the jobs', which run at the same time.
-            parts = forge, self.server, partial(self.lander.open_merger, WINDOW_MAX), self._count
-            self._issues = Issues(forge, self.label, self._scope) if self.label else None
-            self._watcher = Watcher(
-                *parts, self.poll_s, self.merges, self.lander.target.squash, instead_of
+            merger = partial(self.lander.open_merger, WINDOW_MAX)
+            evidence = Evidence(
+                forge, self.server, merger, self.poll_s, self.merges, self.preferences
             )
+            self._issues = Issues(forge, self.label, self._scope) if self.label else None
+            self._watcher = Watcher(evidence, self._count, self.lander.target.squash, instead_of)
         return self._watcher
 
     def _count(self, outcome: str) -> None:
@@ -124,7 +129,7 @@ class Writer:
             if self.connect is None:
                 return
             if self._assume(client, self._pulls):
-                with self._reporting(client, "pull requests"):
+                with self._reporting(client, _PULLS):
                     self._poll_pulls(client)
             if self.label and self._assume(client, f"issues labelled {self.label}"):
                 with self._reporting(client, "issues"):
@@ -163,20 +168,20 @@ class Writer:
             if last is None:
                 last = self._merged_though_cancelled(client, watcher.forge)
             tasks = self._for_target(self._tasks(client, sorted(named | last)))
-            watcher.keep_only(tasks)
+            watcher.begin_poll(client, tasks)
             self.open_count = sum(
                 task["is_proposed"] and task["stage"] == Stage.LANDING for task in tasks
             )
             for task in tasks:
                 if self.lander.shell.stopping.is_set():
                     return
-                with self._reporting(client, task["short"], is_fatal=Unavailable):
+                with self._reporting(client, task["short"], watcher.forge):
                     watcher.visit(client, task, listed)
                 self._record_wait(client, task, task["short"], self._errors.get(task["short"]))
             self._named = named
         except (MeshError, OSError) as error:
             for task in self._for_target(self._tasks(client, [])):
-                self._record_wait(client, task, "pull requests", as_mesh_error(error))
+                self._record_wait(client, task, _PULLS, as_mesh_error(error))
             raise
 
     def _merged_though_cancelled(self, client: Client, forge: Forge) -> set[str]:
@@ -212,23 +217,23 @@ class Writer:
         for issue in sorted(listed, key=lambda issue: issue.number):
             if self.lander.shell.stopping.is_set():
                 return
-            with self._reporting(client, f"issue #{issue.number}", is_fatal=Unavailable):
+            with self._reporting(client, f"issue #{issue.number}", issues.forge):
                 issues.follow(client, issue, tasks.pop(issue.number, None))
         for number, task in tasks.items():
-            with self._reporting(client, f"issue #{number}", is_fatal=Unavailable):
+            with self._reporting(client, f"issue #{number}", issues.forge):
                 issues.drop(client, task)
 
     @contextmanager
     def _reporting(
-        self, client: Client, subject: str, is_fatal: type[MeshError] | None = None
+        self, client: Client, subject: str, forge: Forge | None = None
     ) -> Iterator[None]:
-        """Print an error once, and go on. One of the class *is_fatal* ends the whole poll."""
+        """Print an error once, and go on; unless *forge* turns out to be away altogether."""
         try:
             yield
         except (MeshError, OSError) as caught:
             error = as_mesh_error(caught)
-            if is_fatal is not None and isinstance(error, is_fatal):
-                raise
+            if forge is not None and isinstance(error, Unavailable):
+                forge.identity()
             # A conflict means that the task has changed since it was read.
             if error.code != Conflict.code:
                 earlier, self._errors[subject] = self._earlier_errors.get(subject), error

@@ -28,6 +28,8 @@ _PASSING: Final = re.compile(
     r"|internal api (is )?unreachable",
     re.IGNORECASE,
 )
+#: GitHub, to a token or an app that may not change `.github/workflows`.
+_SCOPE: Final = re.compile(r"refusing to allow .* to create or update workflow")
 _CHARACTERS_MAX: Final = 1_500
 
 
@@ -39,6 +41,11 @@ def is_about_credentials(result: Result) -> bool:
 def is_refusal(result: Result) -> bool:
     """Whether the server decided against a push, so that repeating it will not help."""
     return _REFUSED.search(result.output + result.errors) is not None and not is_passing(result)
+
+
+def lacks_scope(result: Result) -> bool:
+    """Whether the server refused a push that it would accept with other credentials."""
+    return _SCOPE.search(result.output + result.errors) is not None
 
 
 def is_passing(result: Result) -> bool:

@@ -31,6 +31,13 @@ class CredentialsRefused(Obstacle, Unavailable):
     retryable = False
 
 
+class ScopeMissing(Obstacle, Denied):
+    """This machine's login may not push some kind of file. No agent can change that."""
+
+    code = "credentials_refused"
+    exits_as = Denied
+
+
 class TargetVanished(Obstacle, Unavailable):
     """The target was deleted or renamed on the git server. Work goes on from its last tip."""
 

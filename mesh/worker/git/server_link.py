@@ -14,7 +14,7 @@ from mesh.core.errors import Unavailable
 from mesh.worker.git import failures, leftovers
 from mesh.worker.git.pre_push import update_line
 from mesh.worker.git.process import NETWORK_S_MAX, Result, valid_unicode
-from mesh.worker.git.remote import CredentialsRefused, Offline
+from mesh.worker.git.remote import CredentialsRefused, Offline, ScopeMissing
 from mesh.worker.git.repository import Repository
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.shell import mask
@@ -104,7 +104,10 @@ class ServerLink:
     def refusal(self, result: Result) -> str | None:
         """Return why the server refused a push, or None if it succeeded. Raises otherwise."""
         if result.code and failures.is_refusal(result):
-            return f"the git remote {self.via} said: {failures.refusal_text(result)}"
+            said = f"the git remote {self.via} said: {failures.refusal_text(result)}"
+            if failures.lacks_scope(result):
+                raise ScopeMissing(said, hint="let the token that git pushes with write workflows")
+            return said
         self.require(result)
         return None
 

@@ -11,14 +11,16 @@ from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import Unavailable
 from mesh.worker.git.change import Change, tips_of
 from mesh.worker.git.checkout import WORKED, target_reference
+from mesh.worker.git.pull_branch import since_replaced
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import CONTINUED, Addition, TaskBranch, one_line
 from mesh.worker.git.worktree import Worktree
-from mesh.worker.protocols import Assignment
+from mesh.worker.protocols import Abort, Assignment, Outcome, Report
 
 if TYPE_CHECKING:
     from mesh.features.landing.changes import Prerequisite, StartingPoint
+    from mesh.features.landing.pull_requests import PullRequestRecord
 
 
 @frozen
@@ -60,8 +62,14 @@ def plan_start(
             origin = remote.known_tip()
         else:
             # The server's branch has these, even if a person has rewritten their commits.
-            landed = {remote.branch} if remote.via != VIA_MESH else set()
-            prerequisites = [other for other in prerequisites if other["landed_on"] not in landed]
+            prerequisites = [
+                other
+                for other in prerequisites
+                if remote.via == VIA_MESH
+                or not (
+                    other["landed_on"] == remote.branch or _is_waived(remote, assignment, other)
+                )
+            ]
     for prerequisite in prerequisites:
         _obtain(repository, remote, assignment, prerequisite)
     named = (
@@ -84,6 +92,24 @@ def plan_start(
     elif earlier is not None and not name.startswith(prefix_of(task["id"])):
         foreign.append(earlier)  # What the user's branch had before is not this task's work.
     return Start(branch, earlier or origin, list(map(_merge_of, prerequisites)), foreign, earlier)
+
+
+def _is_waived(remote: Remote, assignment: Assignment, other: Prerequisite) -> bool:
+    """
+    Return whether a person has let the task start without a commit that no worker fetches.
+
+    Raises Abort with the question if nobody has answered it yet.
+    """
+    if other["landed_on"] is None or remote.repository.has(other["commit"]):
+        return False
+    question = (
+        f"Its prerequisite {other['short']} was merged into {other['landed_on']}, not into "
+        f"{remote.branch}. Bring that change to {remote.branch} if this task needs it, and answer."
+    )
+    asked = assignment.client.call("brief", {"node": assignment.task["id"]})["questions"]
+    if not any(it["text"] == question and it["answer"] for it in asked):
+        raise Abort(Report(Outcome.NEEDS_ANSWER, question))
+    return True
 
 
 def _obtain(
@@ -117,7 +143,11 @@ def _on_target(
         if other["is_stacked"] or other["landed_on"] == remote.branch
     ]
     foreign = [tip, *(other["commit"] for other in bases)]
-    additions = [*_added_by_people(remote, starting_point), Addition(tip, f"Merge {remote.branch}")]
+    record = starting_point.get("pull_request")
+    head = _pull_request_head(remote, record)
+    additions = [Addition(tip, f"Merge {remote.branch}")]
+    if record is not None and head is not None and head != record["own"]:
+        additions.insert(0, Addition(head, "Merge the commits that were added to the pull request"))
     additions += map(_merge_of, bases)
     carried = [other for other in prerequisites if other not in bases]
     additions += _carried(repository, carried, foreign, earlier)
@@ -125,6 +155,9 @@ def _on_target(
         return Start(branch, tip, additions, foreign)
     if remote.via != VIA_MESH:
         repository.set_reference(f"{CONTINUED}/{branch.name}", earlier)
+    if record and head and (rest := since_replaced(remote, record, head, earlier, foreign)):
+        additions += [Addition(rest, one_line(branch.title) or "Earlier work")] * bool(rest.files())
+        return Start(branch, head, additions, foreign, earlier)
     recorded = starting_point["change"]
     # An attempt without --land starts from the user's HEAD, and records nothing if it is killed.
     unrecorded = [repository.head()] if earlier == branch.tip() else []
@@ -143,13 +176,10 @@ def _on_target(
     return Start(branch, tip, [*additions, replay], foreign, earlier)
 
 
-def _added_by_people(remote: Remote, starting_point: StartingPoint) -> Iterator[Addition]:
-    """Yield the head of the task's pull request, if it is more than the last delivery."""
-    record = starting_point.get("pull_request")
-    if record is not None and remote.repository.is_branch_name(record["branch"]):
-        head = remote.repository.resolve(f"refs/remotes/{remote.via}/{record['branch']}")
-        if head is not None and head != record["own"]:
-            yield Addition(head, "Merge the commits that were added to the pull request")
+def _pull_request_head(remote: Remote, record: PullRequestRecord | None) -> str | None:
+    if record is None or not remote.repository.is_branch_name(record["branch"]):
+        return None
+    return remote.repository.resolve(f"refs/remotes/{remote.via}/{record['branch']}")
 
 
 def _carried(

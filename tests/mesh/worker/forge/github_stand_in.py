@@ -4,6 +4,18 @@ A stand-in for one repository on GitHub Enterprise, backed by a bare git reposit
 Each request and each response of an operation is validated against GitHub's OpenAPI description.
 That proves their shape. The behaviour follows GitHub's documentation, and is compared with a real
 Gitea's by the contract suite. Failed logins, 304 and injected faults are outside the description.
+
+`github_rules` and `github_actions` name their sources. Those of the behaviour here:
+
+- "Managing your personal access tokens": a fine-grained token cannot call the Checks API. A missing
+  permission gives 403, and `X-Accepted-GitHub-Permissions` names it.
+- REST, "Get a pull request": `mergeable` is null until a background job has worked it out.
+- REST, "Merge a pull request asynchronously": it obeys the rules unless asked to bypass them, and
+  enqueues. Enterprise Server lacks it. The older endpoint answers 405 for a merge queue
+  (cncf/prow-github-actions 166), and lets an administrator pass over classic protection.
+- "Managing a merge queue": a failed check removes the pull request, which only an event tells.
+- "Approving a pull request with required reviews": a reviewer's latest verdict counts, also an
+  app's (chdsbd/kodiak 231), and a push can dismiss approvals.
 """
 
 from __future__ import annotations
@@ -13,6 +25,7 @@ import itertools
 import json
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode
@@ -21,11 +34,16 @@ from attrs import define, field
 
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.front import Front, Request, Response
+from tests.mesh.worker.forge.github_actions import Actions
+from tests.mesh.worker.forge.github_rules import Rulebook
 from tests.mesh.worker.forge.openapi import description, pattern_of
 from tests.mesh.worker.git.projects import ENVIRONMENT, sh
 
 WRITERS = {"owner": "admin", "bot": "write", "reviewer": "write"}
 ROUTES = []
+#: The permission that each kind of path needs, as far as tokens differ in it.
+_PERMISSIONS = {"check-runs": "checks", "/actions/": "actions", "/merge": "contents"}
+_LISTS = ("check_runs", "statuses", "workflow_runs", "jobs")
 
 
 def route(method, rest):
@@ -46,6 +64,11 @@ def refusal(status, message):
     return status, {"message": message}
 
 
+def forbidden(permission):
+    refused = {"message": "Resource not accessible by personal access token"}
+    return Response.of(403, refused, X_Accepted_GitHub_Permissions=permission)
+
+
 @define
 class GitHubSite:
     """Has the methods of `GiteaSite`. `logs` is the other host, to which job logs redirect."""
@@ -55,10 +78,18 @@ class GitHubSite:
     logs: Front | None = None
     slug: str = "owner/app"
     page_size: int = 5
-    approvals: int = 0
-    is_strict: bool = False
-    has_queue: bool = False
+    rules: Rulebook = field(factory=Rulebook)
     has_async_merge: bool = True
+    is_fork: bool = False
+    #: How often a merge state is asked for before it is known.
+    unknown_reads: int = 1
+    #: The permissions that tokens lack. A fine-grained one always lacks `checks`.
+    lacks: set = field(factory=set)
+    #: A token may end in `~` and anything, so that one can expire and another not.
+    expired: set = field(factory=set)
+    #: The pull requests that have an unresolved conversation.
+    unresolved: set = field(factory=set)
+    updates: int = 0
     #: Without this, the OpenAPI description is not needed, and responses have only what is read.
     validates: bool = True
     #: Receives the number of each pull request that is merged, and its commit on the target.
@@ -70,26 +101,32 @@ class GitHubSite:
     comments: dict = field(factory=dict)
     reviews: dict = field(factory=dict)
     notes: dict = field(factory=dict)
-    runs: dict = field(factory=dict)
     statuses: dict = field(factory=dict)
     _results: dict = field(factory=dict)
     _trials: dict = field(factory=dict)
-    _branches: dict = field(factory=dict)
+    _reads: Counter = field(factory=Counter)
     _numbers: itertools.count = field(factory=lambda: itertools.count(1))
     _ids: itertools.count = field(factory=lambda: itertools.count(1000))
     _lock: threading.RLock = field(factory=threading.RLock)
+    actions: Actions = field(init=False)
     variable = "GH_TOKEN"
+
+    def __attrs_post_init__(self):
+        self.actions = Actions(self._ids, lambda: now())  # noqa: PLW0108 - the nights replace it
 
     # -- HTTP ------------------------------------------------------------------------------------
 
     def handle(self, request: Request) -> Response:
-        user = request.headers.get("Authorization", "").removeprefix("Bearer token-of-")
+        token = request.headers.get("Authorization", "").removeprefix("Bearer ")
+        user = token.removeprefix("token-of-").partition("~")[0] * (token not in self.expired)
+        needed = (name for part, name in _PERMISSIONS.items() if part in request.path)
         with self._lock:
             response = Response.of(401, {"message": "Bad credentials"})
             if not request.path.startswith("/api/v3/"):
                 response = Response(404)
             elif user in {*WRITERS, "app[bot]", "stranger"}:
-                response = self._operate(request, user)
+                missing = self.lacks.intersection(needed)
+                response = forbidden(*missing) if missing else self._operate(request, user)
         response.headers["X-GitHub-Request-Id"] = "0"
         return response
 
@@ -106,9 +143,11 @@ class GitHubSite:
             description().check_request(request.method, template, named | query, body)
         assert f"{named.pop('owner')}/{named.pop('repo')}" == self.slug
         values = [int(value) if value.isdigit() else value for value in named.values()]
+        if template.endswith("/protection") and (user != "owner" or self.rules.is_ruleset):
+            return Response.of(404, {"message": "Not Found"})
         status, document, *more = function(self, *values, user=user, given=body or query)
         headers = dict(*more)
-        key = next((k for k in ("check_runs", "statuses") if k in (document or ())), None)
+        key = next((k for k in _LISTS if k in (document or ())), None)
         if isinstance(items := document[key] if key else document, list):
             size = min(int(query.get("per_page", 30)), self.page_size)
             page = int(query.get("page", 1))
@@ -128,8 +167,7 @@ class GitHubSite:
 
     def serve_log(self, request: Request) -> Response:
         assert "Authorization" not in request.headers
-        runs = (run for runs in self.runs.values() for run in runs.values())
-        return Response(200, next(log for run, log in runs if f"/{run['id']}" == request.path))
+        return Response(200, self.actions.logs[int(request.path[1:])])
 
     # -- git -------------------------------------------------------------------------------------
 
@@ -157,40 +195,86 @@ class GitHubSite:
         if pull["state"] == "open" and tip != pull["head"]["sha"]:
             pull["head"]["sha"] = tip or pull["head"]["sha"]
             pull |= {"updated_at": now(), "state": "open" if tip else "closed"}
+            self._leave_queue(number)
+            for review in self.reviews[number] if tip and self.rules.dismisses_stale else ():
+                review["state"] = review["state"].replace("APPROVED", "DISMISSED")
         return pull
 
     def _detailed(self, number):
         pull = self._current(number)
         pair = self._tip(pull["base"]["ref"]), pull["head"]["sha"]
-        if pull["state"] != "open" or pair not in self._trials:
-            # GitHub starts to find out when it is first asked.
+        self._reads[pair] += 1
+        # GitHub starts to find out when it is first asked.
+        if pull["state"] != "open" or self._reads[pair] <= self.unknown_reads:
+            unknown = {"mergeable": None, "mergeable_state": "unknown"}
+            return pull | {"merged": bool(pull["merged_at"]), **unknown}
+        state = self.merge_state(number)
+        return pull | {"mergeable": state != "dirty", "mergeable_state": state}
+
+    def merge_state(self, number):
+        """Return the true state of an open pull request."""
+        pull = self._current(number)
+        pair = self._tip(pull["base"]["ref"]), pull["head"]["sha"]
+        if pair not in self._trials:
             is_current = self._git("merge-base", "--is-ancestor", *pair).code == 0
             self._trials[pair] = self._trial(*pair), is_current
-            return pull | {"merged": bool(pull["merged_at"]), "mergeable_state": "unknown"}
         tree, is_current = self._trials[pair]
-        state = "behind" if self.is_strict and not is_current else "clean"
-        state = "dirty" if not tree else "blocked" if self._lacks_approval(number) else state
-        return pull | {"mergeable": bool(tree), "mergeable_state": state}
+        states = {
+            "dirty": not tree,
+            "behind": self.rules.is_strict and not is_current,
+            "blocked": self.unmet(number),
+            "unstable": not all(self._have_passed(pair[1]).values()),
+        }
+        return next((state for state, holds in states.items() if holds), "clean")
 
-    def _lacks_approval(self, number):
-        given = {r["user"]["login"]: r["state"] for r in self.reviews[number]}
-        approved = [user for user in WRITERS if given.get(user) == "APPROVED"]
-        return len(approved) < self.approvals
+    def _have_passed(self, commit):
+        statuses = self.statuses.get(commit, {}).items()
+        return self.actions.have_passed(commit) | {
+            n: it["state"] == "success" for n, it in statuses
+        }
 
-    def _objection(self, number, sha):
+    def verdicts(self, number):
+        """Return the latest verdict of each reviewer whose review counts."""
+        given = (it for it in self.reviews[number] if it["state"] != "COMMENTED")
+        latest = {it["user"]["login"]: it["state"] for it in given}
+        return [state for user, state in latest.items() if user != "stranger"]
+
+    def unmet(self, number):
+        results = self._have_passed(self.pulls[number]["head"]["sha"])
+        return self.rules.unmet(
+            verdicts=self.verdicts(number),
+            passed={name for name, has_passed in results.items() if has_passed},
+            open_threads=number in self.unresolved,
+        )
+
+    def objection(self, number, sha, method=None, *, bypasses=False):
+        """Return why GitHub refuses a merge, if it does."""
         pull = self._current(number)
         if pull["state"] != "open" or sha != pull["head"]["sha"]:
             return "Head branch was modified"
-        self._detailed(number)
-        state = self._detailed(number)["mergeable_state"]
-        return None if state == "clean" else f"Repository rule violations found: {state}"
+        state = self.merge_state(number)
+        if state == "dirty" or (state in {"behind", "blocked"} and not bypasses):
+            return f"Repository rule violations found: {', '.join([*self.unmet(number), state])}"
+        return method and self.rules.against(method)
 
     # -- operations ------------------------------------------------------------------------------
 
     @route("GET", "")
     def _repository(self, **_):
         about = {"id": 7, "owner": {"login": "owner"}, "html_url": self.url}
-        return 200, about | {"allow_merge_commit": False, "allow_squash_merge": True}
+        return 200, about | {"fork": self.is_fork} | self.rules.settings()
+
+    @route("GET", "/branches/{branch}")
+    def _branch(self, branch, **_):
+        return 200, self.rules.summary()
+
+    @route("GET", "/branches/{branch}/protection")
+    def _protection(self, branch, **_):
+        return 200, self.rules.protection()
+
+    @route("GET", "/rules/branches/{branch}")
+    def _ruleset(self, branch, **_):
+        return 200, self.rules.ruleset()
 
     @route("GET", "/collaborators/{username}/permission")
     def _permission(self, name, **_):
@@ -222,7 +306,7 @@ class GitHubSite:
             },
             "html_url": f"{self.url}/pull/{number}",
             "head": {"label": f"owner:{branch}", "ref": branch, "sha": tip, "repo": repository},
-            "base": {"ref": given["base"], "repo": repository},
+            "base": {"ref": given["base"], "sha": self._tip(given["base"]), "repo": repository},
             "merged_at": None,
             "merge_commit_sha": "0" * 40,
         }
@@ -245,9 +329,11 @@ class GitHubSite:
         return 200, pull
 
     @route("PUT", "/pulls/{pull_number}/merge")
-    def _merge(self, number, given, **_):
-        if objection := self._objection(number, given["sha"]):
-            return refusal(405, objection)
+    def _merge(self, number, user, given):
+        bypasses = WRITERS.get(user) == "admin" and not self.rules.is_ruleset
+        objection = self.objection(number, given["sha"], given["merge_method"], bypasses=bypasses)
+        if objection or self.rules.has_queue:
+            return refusal(405, objection or "Changes must be made through the merge queue")
         self.merge(number, given["merge_method"])
         return 200, {"merged": True}
 
@@ -257,10 +343,11 @@ class GitHubSite:
             return refusal(404, "Not Found")
         assert not given.get("bypass_rules")
         result, uuid = {"status": "enqueued", "details": {"message": ""}}, f"u{next(self._ids)}"
-        if objection := self._objection(number, given["sha"]):
+        method = None if self.rules.has_queue else given["merge_method"]
+        if objection := self.objection(number, given["sha"], method):
             result = {"status": "failed", "details": {"message": objection}}
-        elif self.has_queue:
-            self.queue += {number} - set(self.queue)
+        elif self.rules.has_queue:
+            self.enqueue(number)
         else:
             merged = self.merge(number, given["merge_method"])
             result = {"status": "merged", "details": {"message": "", "sha": merged}}
@@ -276,7 +363,10 @@ class GitHubSite:
     def _update_branch(self, number, given, **_):
         pull = self._current(number)
         pair = given["expected_head_sha"], self._tip(pull["base"]["ref"])
-        self._commit(pull["head"]["ref"], self._trial(*pair), pair, "Merge the target")
+        if pair[0] != pull["head"]["sha"] or not (tree := self._trial(*pair)):
+            return refusal(422, "The head has moved, or conflicts with the base")
+        self._commit(pull["head"]["ref"], tree, pair, "Merge the target")
+        self.updates += 1
         return 202, {}
 
     @route("GET", "/pulls/{pull_number}/reviews")
@@ -289,8 +379,21 @@ class GitHubSite:
 
     @route("GET", "/commits/{ref}/check-runs")
     def _list_runs(self, commit, **_):
-        runs = [run for run, _ in self.runs.get(commit, {}).values()]
-        return 200, {"total_count": len(runs), "check_runs": runs}
+        return 200, {"check_runs": self.actions.check_runs(commit)}
+
+    @route("GET", "/check-runs/{check_run_id}/annotations")
+    def _list_annotations(self, job, **_):
+        return 200, self.actions.annotations[job]
+
+    @route("GET", "/actions/runs")
+    def _list_workflow_runs(self, given, **_):
+        wanted = {key: given[key] for key in given.keys() & {"head_sha", "event"}}.items()
+        runs = [run for run in reversed(self.actions.runs) if wanted <= run.items()]
+        return 200, {"workflow_runs": runs}
+
+    @route("GET", "/actions/runs/{run_id}/jobs")
+    def _list_jobs(self, run, **_):
+        return 200, {"jobs": list(self.actions.jobs[run].values())}
 
     @route("GET", "/commits/{ref}/status")
     def _list_statuses(self, commit, **_):
@@ -353,7 +456,7 @@ class GitHubSite:
         return f"token-of-{user}"
 
     def protect(self, approvals=0, *, is_strict=False):
-        self.approvals, self.is_strict = approvals, is_strict
+        self.rules.approvals, self.rules.is_strict = approvals, is_strict
         hook = self.bare / "hooks" / "update"
         hook.write_text('#!/bin/sh\n[ "$1" != refs/heads/main ] || { echo protected; exit 1; }\n')
         hook.chmod(0o755)
@@ -396,33 +499,50 @@ class GitHubSite:
         self.edit_issue(user, number)
         return comment
 
-    def report(self, commit, name, state, text=""):
+    def report(self, commit, name, state, text="", workflow="ci"):
         """Report a job of Actions, whose log is *text*; or a status, if *name* has a slash."""
         if "/" in name:
             status = {"context": name, "state": state, "description": text, "updated_at": now()}
             self.statuses.setdefault(commit, {})[name] = status
             return
-        run = {
-            "id": next(self._ids),
-            "name": name,
-            "app": {"slug": "github-actions", "owner": {"login": "github"}},
-            "output": dict.fromkeys(("title", "summary", "text")),
-            **dict.fromkeys(("conclusion", "html_url", "started_at", "completed_at")),
-        }
-        if state != "pending":
-            run |= {"status": "completed", "conclusion": state, "completed_at": now()}
-        self.runs.setdefault(commit, {})[name] = run, text.encode()
+        run = self.actions.latest(commit, workflow) or self.actions.start(commit, workflow)
+        self.actions.report(run, name, state, text)
 
     def review(self, user, number, verdict, body="", notes=()):
+        """Each of *notes* is a path, a line and a text, and perhaps further fields."""
         state = {"approve": "APPROVED", "changes": "CHANGES_REQUESTED", "comment": "COMMENTED"}
+        self._current(number)
         review = {"id": next(self._ids), "user": {"login": user}, "state": state[verdict]}
-        self.notes[number] += [
-            {"pull_request_review_id": review["id"], "path": path, "line": line, "body": text}
-            for path, line, text in notes
-        ]
-        self.reviews[number].append(review | {"body": body})
+        for path, line, text, *more in notes:
+            note = {"id": next(self._ids), "user": {"login": user}, "path": path, "line": line}
+            note |= {"pull_request_review_id": review["id"], "body": text}
+            self.notes[number].append(note | dict(*more))
+        self.reviews[number].append(review | {"body": body, "submitted_at": now()})
         self.pulls[number]["updated_at"] = now()
         return review["id"]
+
+    def enqueue(self, number):
+        if number not in self.queue:
+            self.queue.append(number)
+            self._note_event(number, "added_to_merge_queue")
+
+    def drop_from_queue(self, number, failed_job=None, log=""):
+        """Remove a pull request from the merge queue, because a job failed there or by hand."""
+        if failed_job:
+            branch = f"gh-readonly-queue/main/pr-{number}-{self._tip('main')}"
+            run = self.actions.start(f"{next(self._ids):a>40}", "ci", "merge_group", branch)
+            self.actions.report(run, failed_job, "failure", log)
+        self._leave_queue(number)
+
+    def _leave_queue(self, number):
+        if number in self.queue:
+            self.queue.remove(number)
+            self._note_event(number, "removed_from_merge_queue")
+
+    def _note_event(self, number, name):
+        # The description has no schema of these events, and would refuse one without a label.
+        event = {"id": next(self._ids), "event": name, "label": {"name": ""}, "created_at": now()}
+        self.events[number].append(event | {"actor": {"login": "github-merge-queue[bot]"}})
 
     def dismiss(self, number, review):
         next(r for r in self.reviews[number] if r["id"] == review)["state"] = "DISMISSED"
@@ -436,6 +556,7 @@ class GitHubSite:
             commit = self._commit(branch, self._trial(parents[0], head), parents, pull["title"])
             pull |= {"state": "closed", "merged_at": now(), "merge_commit_sha": commit}
             self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
+            self._leave_queue(number)
             self.on_merge(number, commit)
             return commit
 

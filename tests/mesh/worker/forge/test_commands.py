@@ -128,7 +128,7 @@ def test_the_writer_may_be_killed_at_each_step(machine, stand_in, tmp_path, at):
             finally:
                 it.terminate()
 
-    site.approvals, site.front.fault = 1, kill
+    site.rules.approvals, site.front.fault = 1, kill
     site.label(site.open_issue("stranger", "Add a"))
     write_until(lambda: site.comments)
     work("echo a > a")

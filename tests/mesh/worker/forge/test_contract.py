@@ -10,7 +10,15 @@ from attrs import evolve
 from jsonschema import ValidationError
 
 from mesh.worker.forge.discovery import Location, connect
-from mesh.worker.forge.protocol import ForgeDown, Note, Result, State, TokenRefused, Verdict
+from mesh.worker.forge.protocol import (
+    ForgeDown,
+    MergeState,
+    Note,
+    Result,
+    State,
+    TokenRefused,
+    Verdict,
+)
 from tests.mesh.worker.forge.front import Request, Response
 from tests.mesh.worker.forge.gitea_server import GiteaSite, eventually
 from tests.mesh.worker.forge.openapi import description
@@ -66,7 +74,7 @@ def merge(forge, pull):
     """Return the forge's decision. Gitea gives none while it looks for conflicts."""
 
     def decision():
-        refusal = forge.merge(pull, squash=True)
+        refusal = forge.merge(pull, ["squash"])
         return [] if refusal and "try again later" in refusal.reason else [refusal]
 
     return eventually(decision)[0]
@@ -76,7 +84,8 @@ def test_a_merge_needs_the_rules_and_the_expected_commit(site, forge, tmp_path):
     site.protect(approvals=1)
     push(site, tmp_path)
     pull = propose(forge)
-    assert merge(forge, pull).reason
+    assert merge(forge, pull).reason and merge(adapter(site, "owner"), pull).reason
+    assert adapter(site, "owner").rules("main").approvals == 1
     site.review("reviewer", pull.number, "approve")
     eventually(lambda: not forge.pull(pull.number).may_conflict)
     assert merge(forge, evolve(pull, head=site.git("git rev-parse main"))).reason
@@ -93,9 +102,14 @@ def test_conflicts_and_outdated_branches_are_reported(site, forge, tmp_path):
     one, two, three = (propose(forge, branch).number for branch in ("one", "two", "three"))
     site.merge(one)
     eventually(lambda: forge.pull(two).may_conflict)
-    eventually(lambda: forge.merge(forge.pull(three), squash=False).is_behind)
+    eventually(
+        lambda: (
+            (pull := forge.pull(three)).merge_state is MergeState.BEHIND
+            or forge.merge(pull, ["merge"]).is_behind
+        )
+    )
     forge.update_branch(forge.pull(three))
-    eventually(lambda: forge.merge(forge.pull(three), squash=False) is None)
+    eventually(lambda: forge.merge(forge.pull(three), ["merge"]) is None)
     assert site.git("git show main:x main:y").split() == ["1", "3"]
 
 
@@ -119,7 +133,8 @@ def test_jobs_have_their_latest_result_on_every_page(site, forge):
 def test_reviews_have_author_file_and_line(site, forge, tmp_path):
     push(site, tmp_path)
     number = propose(forge).number
-    site.dismiss(number, site.review("owner", number, "changes", "never mind"))
+    site.review("owner", number, "changes", "never mind")
+    site.dismiss(number, site.review("owner", number, "approve"))
     for _ in range(4):
         site.review("stranger", number, "comment", "hello")
     site.review("reviewer", number, "changes", "rename it", [("file", 2, "not b")])
@@ -204,11 +219,11 @@ def test_a_token_goes_only_to_its_kind_of_forge(site):
 
 @pytest.mark.parametrize("server", ["with a queue", "without the newer endpoint"])
 def test_github_merges_on_a_server(stand_in, tmp_path, server):
-    stand_in.has_queue = stand_in.has_async_merge = server == "with a queue"
+    stand_in.rules.has_queue = stand_in.has_async_merge = server == "with a queue"
     forge = adapter(stand_in)
     push(stand_in, tmp_path)
-    assert forge.merge(propose(forge), squash=False) is None
-    expected = ([1], State.OPEN) if stand_in.has_queue else ([], State.MERGED)
+    assert forge.merge(forge.pull(propose(forge).number), ["merge"]) is None
+    expected = ([1], State.OPEN) if stand_in.rules.has_queue else ([], State.MERGED)
     assert (stand_in.queue, forge.pull(1).state) == expected
 
 

@@ -11,8 +11,26 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh.worker.forge import text
-from mesh.worker.forge.decisions import Merge, Observation, Return, Step, Wait, decide, step_for
-from mesh.worker.forge.protocol import Job, PullRequest, Result, Review, State, Verdict
+from mesh.worker.forge.decisions import (
+    Merge,
+    Observation,
+    Return,
+    Step,
+    Update,
+    Wait,
+    decide,
+    step_for,
+)
+from mesh.worker.forge.protocol import (
+    Job,
+    MergeState,
+    PullRequest,
+    Result,
+    Review,
+    Rules,
+    State,
+    Verdict,
+)
 from mesh.worknode.stage import Stage
 
 PULL = PullRequest(
@@ -25,6 +43,7 @@ PULL = PullRequest(
     base="main",
     body="",
     updated_s=0,
+    merge_state=MergeState.CLEAN,
 )
 FAILED, PENDING = Job(name="test", result=Result.FAILED), Job(name="slow", result=Result.PENDING)
 CHANGES = Review(id=1, author="reviewer", verdict=Verdict.CHANGES_REQUESTED, body="")
@@ -40,7 +59,10 @@ reviews = st.builds(
 )
 observations = st.builds(
     Observation,
-    pull=st.just(PULL),
+    pull=st.sampled_from([evolve(PULL, merge_state=state) for state in MergeState]),
+    rules=st.builds(Rules, approvals=st.integers(0, 2)),
+    awaits_ci=st.booleans(),
+    is_dequeued=st.booleans(),
     jobs=jobs,
     target_jobs=jobs,
     reviews=st.lists(reviews, max_size=4),
@@ -63,6 +85,11 @@ observations = st.builds(
         ({"jobs": [FAILED], "target_jobs": [evolve(PENDING, name="test")]}, Wait),
         ({"jobs": [FAILED], "target_jobs": [evolve(FAILED, name="other")]}, Return),
         ({"jobs": [evolve(FAILED, result=Result.STOPPED)]}, Wait),
+        ({"jobs": [FAILED], "target_jobs": [evolve(FAILED, workflow="other")]}, Return),
+        # chdsbd/kodiak 163: the forge accepts a job under another name than the rule's.
+        ({"jobs": [evolve(FAILED, result=Result.PASSED)], "rules": Rules(checks=("t",))}, Merge),
+        ({"reviews": [evolve(CHANGES, is_heard=False)]}, Merge),
+        # renovatebot/renovate 3012 and 2949.
         ({"reviews": [CHANGES, APPROVAL]}, Merge),
         ({"reviews": [APPROVAL, CHANGES]}, Return),
         ({"reviews": [CHANGES, evolve(APPROVAL, author="other")], "seen": ["review:1"]}, Wait),
@@ -78,10 +105,91 @@ def test_feedback_is_given_once_and_only_a_green_pull_request_merges(seen):
     action = decide(seen, merges=True)
     if isinstance(action, Return):
         action = decide(evolve(seen, seen=action.keys), merges=True)
-        assert isinstance(action, Wait)
-    if isinstance(action, Merge):
-        assert seen.ci in {"none", "passed"} and not (seen.conflicts or seen.objectors)
-    assert not isinstance(decide(seen, merges=False), Merge)
+        assert not isinstance(action, Return)
+    if isinstance(action, Merge | Update):
+        assert seen.ci == "passed" or (seen.ci == "none" and not seen.awaits_ci)
+        assert seen.is_settled and not (seen.conflicts or seen.objectors or seen.is_dequeued)
+        assert len(seen.standing(Verdict.APPROVED)) >= seen.rules.approvals
+        assert seen.pull.merge_state not in {MergeState.UNKNOWN, MergeState.BLOCKED}
+        assert isinstance(action, Update) == (seen.pull.merge_state is MergeState.BEHIND)
+    assert not isinstance(decide(seen, merges=False), Merge | Update)
+
+
+def in_state(state):
+    return {"pull": evolve(PULL, merge_state=state)}
+
+
+PASSED, BLOCKED = evolve(FAILED, result=Result.PASSED), in_state(MergeState.BLOCKED)
+
+
+@pytest.mark.parametrize(
+    ("observed", "words", "needs_person"),
+    [
+        ({"awaits_ci": True}, "waits for CI", False),
+        ({"awaits_ci": True, "head_age_s": 1_801, "own": "abc"}, "`/no-ci abc`", True),
+        # Mergifyio/mergify 397: the state is never worked out.
+        (in_state(MergeState.UNKNOWN), "the forge to say", False),
+        ({**in_state(MergeState.UNKNOWN), "unknown_s": 1_801}, "the forge to say", True),
+        # aws/aws-cdk 35203: a required check no longer exists.
+        ({**BLOCKED, "rules": Rules(checks=("old",))}, "old, which main requires", False),
+        ({**BLOCKED, "rules": Rules(checks=("old",)), "head_age_s": 1_801}, "old, which", True),
+        ({**BLOCKED, "rules": Rules(others=("signed commits",))}, "main: signed commits", True),
+        (BLOCKED, "a rule of main", True),
+        # Mergifyio/mergify 1372: one that lacks its approval must not be next.
+        ({**in_state(MergeState.BEHIND), "rules": Rules(approvals=2)}, "2 approvals", True),
+        ({**in_state(MergeState.BEHIND), "has_turn": False}, "its turn", False),
+        ({**in_state(MergeState.UNSTABLE), "rules": Rules(hides_checks=True)}, "cannot read", True),
+        ({"reviews": [evolve(CHANGES, author="a[bot]", is_heard=False)]}, "by a[bot]", True),
+        ({"is_dequeued": True}, "merge queue", True),
+        ({"rules": Rules(methods=())}, "no method", True),
+    ],
+)
+def test_a_wait_names_its_cause(observed, words, needs_person):
+    wait = decide(Observation(**{"pull": PULL, **observed}), merges=True)
+    assert words in wait.message and wait.needs_person == needs_person
+
+
+def test_a_rule_that_cannot_be_read_is_remembered_instead_of_running_ci_again():
+    seen = Observation(**BLOCKED, jobs=[PASSED], now_s=100)
+    behind = evolve(seen, **in_state(MergeState.BEHIND), seen=decide(seen, merges=True).keys)
+    assert isinstance(decide(behind, merges=True), Wait)
+    assert decide(evolve(behind, reviews=[APPROVAL]), merges=True) == Update()
+    assert not decide(evolve(seen, now_s=1), merges=True).keys
+
+
+def test_squash_is_preferred_only_where_it_is_allowed():
+    for methods, first in ((("merge", "squash"), "squash"), (("merge", "rebase"), "merge")):
+        seen = Observation(pull=PULL, rules=Rules(methods=methods))
+        assert decide(seen, merges=True, squash=True).methods[0] == first
+
+
+@pytest.mark.parametrize(
+    ("markdown", "shown"),
+    [
+        ("an open `<!--` here\n\nand more", None),
+        ("`` `<!-- a -->` ``", None),
+        ("```suggestion\n<!-- a -->\n\n<!--\n```\nmore", None),
+        ("- a\n  ~~~\n  <!-- a -->\n  ~~~", None),
+        ("an open <!-- here\n\nand --> more", None),
+        ("a <!-- `b`\nc --> d", "a  d"),
+        ("a\n<!-- b\n\nc", "a\n"),
+        ("> - <!-- b\n\nc --> d", "> -  d"),
+        ("```\na\n```\n<!-- b -->", "```\na\n```\n"),
+        ("`a\n\n<!-- b -->\n\n`", "`a\n\n\n\n`"),
+        ("\\`<!-- b -->`", "\\``"),
+        ("<div>\n`<!-- b -->`\n</div>", "<div>\n``\n</div>"),
+        ("`a\U000e0041`", "`a`"),
+    ],
+)
+def test_only_what_readers_cannot_see_is_removed(markdown, shown):
+    assert text.visible(markdown) == (shown or markdown)
+
+
+@given(st.lists(st.sampled_from(["<!--", "-->", "a", " ", "\n", "`", "<p>", "- "])).map("".join))
+def test_a_code_block_arrives_whole_and_a_comment_before_it_does_not(code):
+    fence = "`" * (len(code) + 3)
+    block = f"\n{fence}\n{code}\n{fence}\nend"
+    assert text.visible(f"<!-- hidden -->{block}") == block
 
 
 def test_conflicts_are_not_rounds():

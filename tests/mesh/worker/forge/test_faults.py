@@ -36,11 +36,11 @@ def first_of_each(fault):
 def test_every_request_may_fail(team, fault, monkeypatch):
     monkeypatch.setattr(http, "PAUSE_S", 0.0)
     site, person, worker = team.site, team.person, team.worker(label="mesh", merge=True)
-    site.approvals, site.front.fault = 1, first_of_each(FAULTS[fault])
+    site.rules.approvals, site.front.fault = 1, first_of_each(FAULTS[fault])
     site.label(site.open_issue("stranger", "Add a"))
 
     def until(condition):
-        assert any(worker.land() or condition() for _ in range(40)), worker.client.lines
+        assert any(worker.land() or condition() for _ in range(60)), worker.client.lines
 
     until(team.issue_tasks)
     task = team.issue_tasks()[1]
@@ -50,6 +50,8 @@ def test_every_request_may_fail(team, fault, monkeypatch):
     until(lambda: person.stage(task) == "ready")
     assert team.prompt(task).count("the log") == 1
     worker.do(task, "echo b > a")
+    until(lambda: site.git(f"git show {team.head(task)}:a") == "b")
+    site.report(team.head(task), "test", "success")
     site.review("reviewer", 2, "approve")
     until(lambda: person.stage(task) == "done")
     assert (site.pull_numbers(), len(site.comments), site.issues[1]["state"]) == ([2], 1, "closed")
@@ -102,13 +104,16 @@ def test_two_writers_in_a_partition_duplicate_nothing(team):
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize("count", [1, pytest.param(50, marks=pytest.mark.bench)])
 def test_unchanged_pull_requests_cost_almost_nothing(team, monkeypatch, count):
-    team.site.page_size, worker = 100, team.worker(poll_s=30, label="mesh")
+    site, worker = team.site, team.worker(poll_s=30, label="mesh")
+    site.page_size, site.rules.approvals = 100, 1
     for number in range(count):
-        team.propose(worker, f"Add {number}", f"touch {number}")
-    counted, sent = watch_for_an_hour(team, team.worker(poll_s=30, label="mesh"))
+        site.report(
+            team.head(team.propose(worker, f"Add {number}", f"touch {number}")), "a", "success"
+        )
+    counted, sent = watch_for_an_hour(team, team.worker(poll_s=30, label="mesh", merge=True))
     print(f"{count} pull requests: {sent} requests, of which {counted} count")
-    # A tenth of GitHub's limit is ten requests for each of 50 pull requests.
-    assert counted <= 10 * count and sent <= 2 * 120 + 50 * count
+    # For 50 pull requests, that is less than a tenth of GitHub's limit of 5,000.
+    assert counted <= 20 + 9 * count and sent <= 3 * 120 + 80 * count
 
 
 def watch_for_an_hour(team, worker):

@@ -106,7 +106,7 @@ def test_with_merge_it_waits_for_ci_and_the_rules(team_at, site):
 
 
 def test_a_queued_or_outdated_pull_request_is_not_done_yet(team):
-    team.site.has_queue = team.site.is_strict = True
+    team.site.rules.has_queue = team.site.rules.is_strict = True
     task, worker = team.propose(team.worker()), team.worker(merge=True)
     team.push("main", "echo b > b")
     eventually(lambda: (worker.land(), team.site.queue)[1])

@@ -1,0 +1,85 @@
+"""Reading a GitHub branch's rules: the repository's settings, rulesets and classic protection."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+from urllib.parse import quote
+
+from mesh.worker.forge.protocol import Rules
+from mesh.worker.forge.rest import Rest, text, unless
+
+_METHODS: Final = {
+    "merge": "allow_merge_commit",
+    "squash": "allow_squash_merge",
+    "rebase": "allow_rebase_merge",
+}
+_LINEAR: Final = ("squash", "rebase")
+#: By their names in rulesets and in classic protection.
+_OTHERS: Final = {
+    "required_review_thread_resolution": "resolved conversations",
+    "required_conversation_resolution": "resolved conversations",
+    "require_code_owner_review": "a code owner's approval",
+    "require_code_owner_reviews": "a code owner's approval",
+    "require_last_push_approval": "an approval of the last push",
+    "required_signatures": "signed commits",
+    "required_deployments": "a deployment",
+    "code_scanning": "code scanning results",
+    "workflows": "certain workflows",
+    "update": "the right to update it",
+    "lock_branch": "being unlocked",
+}
+
+
+def read(api: Rest, branch: str) -> Rules:
+    """Return the strictest of everything that applies to *branch*."""
+    parts = list(_parts(api, quote(branch)))
+    return Rules(
+        approvals=max(part.approvals for part in parts),
+        checks=tuple(sorted({name for part in parts for name in part.checks})),
+        others=tuple(sorted({words for part in parts for words in part.others})),
+        methods=tuple(name for name in _METHODS if all(name in part.methods for part in parts)),
+    )
+
+
+def _parts(api: Rest, branch: str) -> Iterator[Rules]:
+    # A token that may not write sees none of these settings.
+    yield api.http.get(
+        api.path(),
+        lambda it: Rules(methods=tuple(n for n, key in _METHODS.items() if it.get(key, True))),
+    )
+    # Private repositories on the free plan have no rules, and answer 403.
+    with unless(403, 404):
+        yield from api.http.pages(api.listing(f"/rules/branches/{branch}"), _of_ruleset)
+    with unless(403, 404):
+        path = api.path(f"/branches/{branch}")
+        summary = api.http.get(path, lambda it: it["protected"] and _classic(it["protection"]))
+        if summary:
+            yield summary
+            yield api.http.get(f"{path}/protection", _classic)  # For administrators only.
+
+
+def _of_ruleset(found: Any) -> Rules:
+    kind, given = found["type"], found.get("parameters") or {}
+    usual = _LINEAR if kind == "required_linear_history" else _METHODS
+    return Rules(
+        approvals=int(given.get("required_approving_review_count") or 0),
+        checks=tuple(text(it["context"]) for it in given.get("required_status_checks") or ()),
+        others=_others({kind: True, **given}),
+        methods=tuple(given.get("allowed_merge_methods") or usual),
+    )
+
+
+def _classic(found: Any) -> Rules:
+    reviews = found.get("required_pull_request_reviews") or {}
+    enabled = {key: it.get("enabled") for key, it in found.items() if isinstance(it, dict)}
+    return Rules(
+        approvals=int(reviews.get("required_approving_review_count") or 0),
+        checks=tuple(map(text, (found.get("required_status_checks") or {}).get("contexts") or ())),
+        others=_others(enabled | reviews),
+        methods=_LINEAR if enabled.get("required_linear_history") else tuple(_METHODS),
+    )
+
+
+def _others(settings: dict[str, Any]) -> tuple[str, ...]:
+    return tuple(words for key, words in _OTHERS.items() if settings.get(key))
