@@ -7,6 +7,8 @@ from typing import Final
 #: Characters of a task's id by which its branches and its folder are named.
 ID_CHARACTERS: Final = 8
 _SLUG_CHARACTERS: Final = 40
+#: Starts the note that a worker adds to a result when it has committed the command's files.
+COMMITTED_NOTE: Final = "Committed leftover changes to "
 
 
 def prefix_of(task_id: str) -> str:

@@ -616,6 +616,10 @@ class LandingClaimArgs(TypedDict):
     commit: str | None
 
 
+class LandingCreditsArgs(TypedDict):
+    node: str
+
+
 class LandingHoldArgs(TypedDict):
     node: str
     commit: str | None

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from mesh.features.coding_agents.brief import Brief
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint
+    from mesh.features.landing.credits import Credits
     from mesh.features.landing.delivered import PlanFindings
     from mesh.features.landing.diff import DiffView
     from mesh.features.landing.forge_writer import WriterView
@@ -93,6 +94,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["landing_target_record"], args: Args, /, *, timeout_s: float = ...
     ) -> Blame: ...
+    @overload
+    def __call__(
+        self, op: Literal["landing_credits"], args: Args, /, *, timeout_s: float = ...
+    ) -> Credits: ...
     @overload
     def __call__(
         self, op: Literal["landing_hold"], args: Args, /, *, timeout_s: float = ...

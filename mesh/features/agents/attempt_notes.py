@@ -13,6 +13,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
 from crdt.cells import REGISTER, SET, RegisterCell
+from mesh.core.branches import COMMITTED_NOTE
 from mesh.core.writes import Append
 from mesh.features.agents.claim_views import current_delivery
 from mesh.replica.replica import Replica
@@ -55,7 +56,7 @@ def notes_of(replica: Replica, task: WorknodeId) -> list[Note]:
     for hlc, signer, value in log(replica, task, NS_WORK, ATTEMPT_NOTES):
         match to_json(value):
             case {"attempt": int(attempt), "kind": str(kind), "text": str(text)}:
-                notes.append(Note(hlc, signer, attempt, kind, text))
+                notes.append(Note(hlc, signer, attempt, kind, _text(replica, text)))
             case {"attempt": int(attempt), "kind": str(kind), "document": str(name)} if (
                 document := id_bytes(name)
             ):
@@ -102,8 +103,9 @@ def cut(text: str, characters_max: int) -> str:
 
 
 def _text(replica: Replica, result: Value) -> str:
-    """Return a stored result, or the first part of its document."""
+    """Return a stored result, or the first part of its document, without the routine note."""
     document = node_of(result)
     if document is not None and replica.store.exists(document):
         result = read_fields(replica, document).register(NS_PLAIN, "body")
-    return result.strip() if isinstance(result, str) else ""
+    lines = result.splitlines() if isinstance(result, str) else ()
+    return "\n".join(line for line in lines if not line.startswith(COMMITTED_NOTE)).strip()

@@ -171,6 +171,13 @@ _STEPS: Final = (
         answer="`repository, base, bases, commit, by`",
     ),
     _read(
+        "landing_credits",
+        "credits:show",
+        "Return what the commit that lands a task says about it.",
+        "`summary, goal, agents, reviewers`",
+        _TASK,
+    ),
+    _read(
         "change_check",
         "delivered:check",
         "Check the files that a delivery would land against its task's plans.",

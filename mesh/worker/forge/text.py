@@ -14,12 +14,12 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from mesh.worker.git.task_branch import one_line
+from mesh.worker.inert_text import BREAK, REFERENCE, inert
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import PullRequestBrief
 
-BREAK: Final = "\u200b"
 #: A description, which GitHub limits to 65,536 characters, and each quoted text in it.
 DESCRIPTION_CHARACTERS_MAX: Final = 65_000
 QUOTE_CHARACTERS_MAX: Final = 10_000
@@ -27,12 +27,8 @@ QUOTE_CHARACTERS_MAX: Final = 10_000
 PART_CHARACTERS_MAX: Final = 3_800
 PARTS_MAX: Final = 4
 _COLUMNS: Final = 100
-_REFERENCE: Final = r"(?:[#!]|GH-|/(?:issues|pulls?)/)(?=\d)"
-_ACTIVE: Final = re.compile(
-    rf"@(?=\w)|{_REFERENCE}|\[(?=(?:skip|no|ci|actions)[ _](?:ci|skip|actions)\])", re.IGNORECASE
-)
 _CLOSING: Final = re.compile(
-    rf"\b(?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[:\s]*\S{{0,300}}?{_REFERENCE}",
+    rf"\b(?:close[sd]?|fix(?:e[sd])?|resolve[sd]?|reopen(?:s|ed)?)\b[:\s]*\S{{0,300}}?{REFERENCE}",
     re.IGNORECASE,
 )
 _TAG_CHARACTERS: Final = re.compile(r"[\U000e0000-\U000e007f]")
@@ -56,10 +52,6 @@ _MARKUP: Final = re.compile(
     re.DOTALL | re.MULTILINE | re.VERBOSE,
 )
 _LOG_NOISE: Final = re.compile(r"(?m)^\ufeff?\d{4}-\d\d-\d\dT[\d:.]+Z ?|\x1b\[[0-9;]*[A-Za-z]")
-
-
-def inert(text: str) -> str:
-    return _ACTIVE.sub(rf"\g<0>{BREAK}", mask(text))
 
 
 def without_closing(message: str) -> str:

@@ -12,6 +12,7 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
+from mesh.core.branches import COMMITTED_NOTE
 from mesh.worker.git import completeness, conflicts, local_files, references
 from mesh.worker.git.case_twins import case_twins
 from mesh.worker.git.change import Change
@@ -172,7 +173,7 @@ class TaskBranch:
         is_attached = self._is_attached()
         commit, files = self._snapshot(one_line(self.title) or "Uncommitted changes")
         if files:
-            self.notes.append(f"Committed leftover changes to {self.name}: {name_files(files)}")
+            self.notes.append(f"{COMMITTED_NOTE}{self.name}: {name_files(files)}")
         self.worktree.git.run("rebase", "--quit")
         if self.opening is not None and (reason := self._borrowing(commit, tip)):
             # Not a name under mesh/, which a later attempt could be told to continue.

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
+from itertools import pairwise
 from string import Template
 from typing import TYPE_CHECKING, Final
 
+from mesh.worker.git.commit_body import credit_text, summary_text
 from mesh.worker.git.process import is_commit_id, valid_unicode
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import one_line
 
 if TYPE_CHECKING:
+    from mesh.features.landing.credits import Credits
     from mesh.features.landing.queue import QueuedDelivery
 
 #: The file on the target that has the template of a squashed commit's message.
@@ -20,26 +24,35 @@ _TASK: Final = "Mesh-Task"
 _DELIVERED: Final = "Mesh-Commit"
 _TEMPLATE_CHARACTERS_MAX: Final = 10_000
 _CO_AUTHORS_MAX: Final = 20
+#: The commits on the other side of a conflict that are named, and the files that are searched.
+_RIVALS_MAX: Final = 5
+_RIVAL_FILES_MAX: Final = 50
 #: Landings that are searched for a delivered commit. A guess: many nights of work.
 _RECENT_MAX: Final = 2_000
 
 
 def landing_message(
-    repository: Repository, delivery: QueuedDelivery, tip: str, merged: str | None
+    repository: Repository,
+    delivery: QueuedDelivery,
+    tip: str,
+    merged: str | None,
+    credits_: Credits | None = None,
 ) -> str:
     """Return the message of a commit on *tip* whose second parent is *merged*; None to squash."""
     title = one_line(delivery["title"]) or f"Task {delivery['short']}"
-    text = f"Merge: {title}"
+    body = (summary_text(credits_), credit_text(credits_)) if credits_ else ("", "")
+    text = "\n\n".join(filter(None, (title if merged is None else f"Merge: {title}", *body)))
     if merged is None:
         stored = repository.git.run("cat-file", "blob", f"{tip}:{TEMPLATE_PATH}").output
         template = "\n".join(valid_unicode(stored[:_TEMPLATE_CHARACTERS_MAX]).splitlines())
-        text = Template(template.strip("\ufeff \n").replace("\0", "") or "$title").safe_substitute(
-            title=title, id=delivery["short"], by=one_line(delivery["by"])
-        )
+        names = {"title": title, "id": delivery["short"], "by": one_line(delivery["by"])}
+        if template := template.strip("\ufeff \n").replace("\0", ""):
+            text = Template(template).safe_substitute(names, summary=body[0], credits=body[1])
+            text = text.rstrip()
     # A title must not pass for another task's trailer.
     text = re.sub(f"(?im)^({_TASK}|{_DELIVERED}):", r"\1", text)
-    credits_ = _co_authors(repository, tip, delivery["commit"]) if merged is None else ""
-    text += f"\n\n{credits_}{_TASK}: {delivery['key']}\n"
+    authors = _co_authors(repository, tip, delivery["commit"]) if merged is None else ""
+    text += f"\n\n{authors}{_TASK}: {delivery['key']}\n"
     return text if merged == delivery["commit"] else f"{text}{_DELIVERED}: {delivery['commit']}\n"
 
 
@@ -69,6 +82,23 @@ def landed_task(repository: Repository, commit: str) -> str | None:
     """Return the id of the task that *commit* landed."""
     keys = _values(repository.git("rev-list", "--max-count=1", "--format=%B", commit), _TASK)
     return keys[-1].partition("/")[0] if keys else None
+
+
+def other_side(
+    repository: Repository, own: str, others: Sequence[str], files: Sequence[str]
+) -> str:
+    """Name the tasks and commits in *others* that have changed *files* since *own*, if any."""
+    search = ("--first-parent", f"--max-count={_RIVALS_MAX}", "--format=%x00%s%n%B", *others)
+    paths = (f":(literal){name}" for name in files[:_RIVAL_FILES_MAX])
+    # Git takes a merge for unchanged if its first parent is excluded without being named.
+    bases = repository.git.run("merge-base", "--all", own, *others).output.split()
+    found = repository.git.run("rev-list", *search, "--not", own, *bases, "--", *paths).output
+    names = []
+    for header, message in pairwise(found.split("\0") if files else ()):
+        subject, keys = one_line(message.partition("\n")[0]), _values(message, _TASK)
+        name = f"task {keys[-1][:8]}" if keys else f"commit {header.split()[-1][:12]}"
+        names.append(f'{name} "{valid_unicode(subject).removeprefix("Merge: ")[:80]}"')
+    return f"The other side is {', '.join(names)}." if names else ""
 
 
 def rewritten_deliveries(repository: Repository, tip: str) -> set[str]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, field
 
-from mesh.core.errors import Conflict, MeshError, Precondition, Unavailable
+from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.remote import Remote
@@ -25,6 +25,7 @@ from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, mask
 
 if TYPE_CHECKING:
+    from mesh.features.landing.credits import Credits
     from mesh.features.landing.queue import QueuedDelivery
 
 #: How often a turn that waits for the deliveries ahead looks at the queue.
@@ -214,12 +215,23 @@ class TurnRunner:
         self._vetted, self._conflicts = vetted, [] if isinstance(merge, str) else merge
         if tree is not None:
             second = None if self.judge.target.squash else vetted.commit
-            message = trailers.landing_message(self._remote.repository, self.delivery, tip, second)
+            message = trailers.landing_message(
+                self._remote.repository, self.delivery, tip, second, self._credits()
+            )
             parents = [tip] if second is None else [tip, second]
             self._merge = merger.commit(
                 tree, parents, message, author_of=None if second else delivered
             )
         return steps.Merged(target_tree, tree, is_predicted=False)
+
+    def _credits(self) -> Credits | None:
+        """Return what the landing's message says; None if the node is too old to tell."""
+        try:
+            return self._client.call("landing_credits", self._task)
+        except MeshError as error:
+            if error.code != NotFound.code:
+                raise
+            return None
 
     # -- checking -------------------------------------------------------------------------------
 
@@ -339,7 +351,9 @@ class TurnRunner:
         branch = self._remote.branch
         if action.is_conflict:
             reason = f"merge conflict with {branch} in {name_files(self._conflicts)}"
-            return Rejected(reason, "conflict", tuple(self._conflicts))
+            own = self._vetted.commit if self._vetted else self._tip
+            rivals = trailers.other_side(self._remote.repository, own, [self._tip], self._conflicts)
+            return Rejected(f"{reason}\n{rivals}".strip(), "conflict", tuple(self._conflicts))
         if action.target_passed:
             self.judge.record(self._tip, None)
         run = self._attach_run()

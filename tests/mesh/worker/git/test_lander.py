@@ -61,7 +61,7 @@ def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: 
     other.do(second, "echo second > shared")
     member.land()
     (attempt,) = member.client.call("brief", {"node": second})["attempts"]
-    assert attempt["reason"] == "Not landed: merge conflict with main in shared"
+    assert attempt["reason"].splitlines()[0] == "Not landed: merge conflict with main in shared"
     assert (member.client.stage(second), failure_of(nodes, second)) == ("ready", None)
     member.do(second, 'grep -q "^<<<<<<<" $MESH_TASK_CONFLICTS; echo both > shared')
     other.land()

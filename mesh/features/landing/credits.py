@@ -1,0 +1,71 @@
+"""What the commit of a landing says about its task."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from capability.ids import WorknodeId
+from capability.ops import NS_APPROVAL
+from mesh.features.agents.attempt_notes import summary_of
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.agents.usage import Run, runs_of
+from mesh.operations.args import LandingCreditsArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import ATTESTED, REVIEWED, verdict_on
+from mesh.worknode.gates import checked_task
+from mesh.worknode.goals import is_goal
+from mesh.worknode.names import ancestors_of, title_of
+from mesh.worknode.reading import read_fields
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import to_json
+
+
+class Credits(TypedDict):
+    """
+    A delivered task's summary, the title of its goal, and who made and approved its change.
+
+    An agent is named by its program and, if that is known, its model.
+    """
+
+    summary: str | None
+    goal: str | None
+    agents: list[str]
+    reviewers: list[str]
+
+
+async def show(context: Context, args: LandingCreditsArgs) -> Credits:
+    replica = context.node.replica
+    task, store = resolve(replica, args["node"]), replica.store
+    above = filter(context.can_see, ancestors_of(store, task))
+    goal = next((g for g in above if (one := store.worknodes.get(g)) and is_goal(one)), None)
+    return {
+        "summary": summary_of(replica, task),
+        "goal": None if goal is None else title_of(replica, goal),
+        "agents": _agents(runs_of(replica, task)),
+        "reviewers": _reviewers(replica, task),
+    }
+
+
+def _agents(runs: list[Run]) -> list[str]:
+    reports = (run.reported for run in runs if run.reported.agent)
+    return list(
+        dict.fromkeys(
+            f"{one.agent} ({one.model})" if one.model else f"{one.agent}" for one in reports
+        )
+    )
+
+
+def _reviewers(replica: Replica, task: WorknodeId) -> list[str]:
+    """Return the agent and the person who have approved the current delivery."""
+    store, delivery = replica.store, current_delivery(replica, task)
+    if delivery is None:
+        return []
+    names = []
+    if verdict_on(store.worknodes[task], ATTESTED, delivery.document):
+        checks = (child for child in store.siblings(task) if checked_task(store, child))
+        runs = [run for check in checks for run in runs_of(replica, check) if run.result]
+        names += _agents(sorted(runs, key=lambda run: run.claim.hlc)[-1:])
+    if verdict_on(store.worknodes[task], REVIEWED, delivery.document):
+        names.append(str(to_json(read_fields(replica, task).register(NS_APPROVAL, REVIEWED))["by"]))
+    return names
