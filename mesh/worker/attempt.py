@@ -178,8 +178,8 @@ def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call
             arguments = {"result": report.text or None, "folder": folder, **report.done_arguments}
             return Call("done", {"node": task, **arguments})
         case Outcome.TASK_FAILED:
-            reason = report.text[-REASON_CHARACTERS_MAX:] or None
-            return Call("fail", {"node": task, "reason": reason})
+            reason = report.text if report.is_judged else report.text[-REASON_CHARACTERS_MAX:]
+            return Call("fail", {"node": task, "reason": reason or None})
         case Outcome.NEEDS_ANSWER if report.text:
             return Call("ask", {"node": task, "text": report.text})
         case Outcome.DEFERRED if report.retry_after_s:

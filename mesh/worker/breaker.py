@@ -87,9 +87,10 @@ class Breaker:
         is_probe = self._prober == job
         if is_probe:
             self._prober = None
-        if report.outcome is Outcome.DONE and (is_probe or not self._has_known_fault()):
+        has_finished = report.outcome is Outcome.DONE or report.is_judged
+        if has_finished and (is_probe or not self._has_known_fault()):
             self._close()
-        if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
+        if has_finished or report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
             return report
         if report.outcome is Outcome.TASK_FAILED and signature(report.text) != self._signature:
             if not is_probe and self._has_known_fault():

@@ -111,6 +111,7 @@ class Report:
             idempotent. One that the node refuses is reported and dropped.
         remark: What the worker prints after a task that is done. It is not masked.
         message: Goes into the work log if the task is not done. It is masked like *text*.
+        is_judged: The run has finished, and a check has then failed through the task's own fault.
     """
 
     outcome: Outcome
@@ -123,6 +124,7 @@ class Report:
     records: tuple[Call, ...] = ()
     remark: str = ""
     message: Message | None = None
+    is_judged: bool = False
 
 
 class Abort(Exception):

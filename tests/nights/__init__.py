@@ -8,4 +8,5 @@ first, and then a calm period in which all work must finish.
 `draw` turns a seed into options and tasks, and `night` runs them. `virtual` has the clock and the
 processes, `nodes` the mesh, and `seams` the places at which a command meets the scripted world:
 `programs`, `people`, `forge` and `faults`. `invariants` judges the night.
+`reviews` adds an agent that reviews, and judges the check that comes before a wait.
 """

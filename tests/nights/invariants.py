@@ -57,8 +57,10 @@ class Judge:
         )
         calls = arguments["calls"] if name == "worker_finish" else [(name, arguments)]
         for operation, given in calls:
+            self.night.reviews.judge_call(operation, given)
             if operation == "fail":
                 is_earned = (machine.name, given["node"]) in self.night.agent.at_fault
+                is_earned = is_earned or self.night.reviews.has_failed_early(machine, given)
                 detail = f"{given['node']}: {given.get('reason')}"
                 self._require(is_earned, "only a task's own fault uses an attempt", detail)
             elif operation == "landing_reject" and given["cause"] in {"check", "refused"}:
@@ -153,6 +155,7 @@ class Judge:
             for machine in night.machines
             for process in machine.processes
             if process.has_begun and (night.options.route != "mesh" or process.name == "a.land")
+            if process.name != "a.review"
         ]
         codes = {task: it["wait"]["code"] for task, it in self.shown.items() if it["wait"]}
         done = {it["title"] for it in self.shown.values() if it["stage"] == "done"}
@@ -184,6 +187,7 @@ class Judge:
         lines = night.git(where, "cat-file", "blob", f"{tip}:shared").split()
         for task, view in self.shown.items():
             self._audit_task(night.tasks[task], view, landings[task], files, lines)
+            night.reviews.audit(night.tasks[task], view, files)
         self._require(
             not any(name.startswith(BREAKS_CHECK) for name in files),
             "the target passes in the end",

@@ -30,6 +30,7 @@ from tests.nights.invariants import Judge
 from tests.nights.nodes import Network
 from tests.nights.people import People
 from tests.nights.programs import Agent
+from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.virtual import VirtualClock, VirtualProcess
 
@@ -93,6 +94,7 @@ class Night:
         self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
+        self.reviews = Reviews(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -127,6 +129,8 @@ class Night:
                 nursery.start_soon(self._keep_running, machine, self.options.work())
             if self.options.has_lander:
                 nursery.start_soon(self._keep_running, self.machines[0], self.options.land())
+            if self.reviews.is_drawn:
+                nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
             for fault in self.faults:
                 nursery.start_soon(self._strike, *fault)
             nursery.start_soon(self.people.review_in_the_mesh)
@@ -143,7 +147,7 @@ class Night:
 
     def _furnish(self):
         (self.folder / "bin").mkdir()
-        for name in ("agent", "codex"):
+        for name in ("agent", "codex", "reviewer"):
             (self.folder / "bin" / name).touch(0o755)
         self.git(self.folder, "init", "-q", "--bare", "-b", "main", "--template=", "origin.git")
         (self.origin / "hooks").mkdir()
@@ -173,6 +177,7 @@ class Night:
             made = await host.do("create", title=task.title, after=after, set=fields)
             ids[task.title], self.tasks[made["id"]] = made["id"], task
             self.log("night", str(task))
+        await self.reviews.add_gates(host)
 
     # -- processes ------------------------------------------------------------------------------
 
@@ -184,7 +189,7 @@ class Night:
             pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
             variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
             variables |= {"GH_TOKEN": self.site.token(self.forge.user)} if self.site else {}
-            name = f"{machine.name}.{arguments[0]}"
+            name = f"{machine.name}.{'review' if '--checks' in arguments else arguments[0]}"
             environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
             process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
             self.processes[pid] = process

@@ -43,7 +43,9 @@ class Program:
 
     async def _run(self):
         name = Path(self.argv[-1] if self.argv[0] == "sh" else self.argv[0]).name
-        script = {"check": check, "setup": setup}.get(name, self.night.agent.run)
+        script = {"check": check, "setup": setup, "reviewer": self.night.reviews.review}.get(
+            name, self.night.agent.run
+        )
         with self._scope:
             self._code = await script(self)
             self._news.set()
@@ -176,6 +178,7 @@ class Agent:
             (folder / "ci").mkdir(exist_ok=True)
             (folder / "ci" / task.title).write_text("work\n")
         await night.pause(1, 20)
+        night.reviews.heed(program, task)
         if b"Be warmer" in program.stdin:
             (folder / f"warm-{task.title}").touch()
         for flaw, prefix in (("breaks_check", BREAKS_CHECK), ("breaks_ci", BREAKS_CI)):

@@ -47,12 +47,13 @@ of {title, after: [titles], subtasks}
 - Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \
 `mesh recall WORDS`, `mesh error find "MESSAGE"`, `mesh error add "MESSAGE" --fix "…"`"""
 
-#: Those that a sandbox allows. A test runs each of them there.
+#: Those that a sandbox allows.
 CONFINED_COMMANDS: Final = """\
 Commands that work in this sandbox (ID: an id or its first characters; all take --json):
 - Read: `mesh show ID --work-log`, `mesh list --brief`, `mesh search WORDS --brief`, `mesh why ID`
 - On your task: `mesh progress ID 40 --note "…"`, `mesh comment ID "…"`, `mesh create "Title"` \
-adds a subtask that it waits for, `mesh ask ID "…"` asks a person
+adds a subtask that it waits for (with --discovered-from ID, a follow-up that it does not), \
+`mesh ask ID "…"` asks a person
 - Remember: `mesh decide "Question?" --choice "…" --why "…"`, `mesh remember "…"`, \
 `mesh recall WORDS`, `mesh error find "MESSAGE"`, `mesh error add "MESSAGE" --fix "…"`
 - End with your final message; the worker submits the work"""

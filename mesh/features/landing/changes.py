@@ -28,6 +28,7 @@ from mesh.features.landing.records import (
     text_in,
 )
 from mesh.features.memory.handlers import caller_name
+from mesh.features.policy.gates import gates_of
 from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.claims import branch_writes
 from mesh.features.tasks.early_result import expect_commit, notes_writes
@@ -74,6 +75,7 @@ class StartingPoint(TypedDict):
             landed and was reopened.
         waits_for: A task that an earlier attempt was stacked on, and that has been returned since.
         is_refused: A server or hook refused the commits of the last delivery.
+        is_reviewed: Gates apply, so that its delivery will wait for a review.
     """
 
     branch: str | None
@@ -83,6 +85,7 @@ class StartingPoint(TypedDict):
     former_bases: list[str]
     waits_for: str | None
     is_refused: bool
+    is_reviewed: bool
     pull_request: PullRequestRecord | None
 
 
@@ -132,6 +135,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "former_bases": [*(layer.commit for layer in earlier_layers), *filter(None, [landed])],
         "waits_for": next((short_id(replica, other) for other in awaited), None),
         "is_refused": _is_refused(context, task_id),
+        "is_reviewed": bool(gates_of(context, task_id)),
         "pull_request": record_of(replica, task_id),
     }
 

@@ -13,6 +13,7 @@ from attrs import field, frozen
 
 from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
+from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import leftovers
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
@@ -79,9 +80,9 @@ class ReadingCheckout:
         return report
 
 
-def repository_at(folder: Path) -> Repository | None:
+def repository_at(folder: Path, clock: Clock = SYSTEM) -> Repository | None:
     with suppress(LocalError):
-        return Repository.open(folder)
+        return Repository.open(folder, clock)
     return None
 
 

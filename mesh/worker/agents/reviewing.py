@@ -108,7 +108,8 @@ class ReviewWorkspace:
         remove_checkouts(self.folder)
 
     def prepare(self, assignment: Assignment) -> ReadingCheckout:
-        client, repository = assignment.client, repository_at(self.folder)
+        client = assignment.client
+        repository = repository_at(self.folder, client.clock)
         info = client.call("gate_check", {"node": assignment.task["id"]})
         commit, check = info["commit"], {"node": assignment.task["id"], "commit": info["commit"]}
         if not info["gates"]:

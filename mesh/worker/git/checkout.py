@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
@@ -44,6 +44,7 @@ class GitCheckout:
         start: The task's change when the attempt started.
         briefing: Notes on the worktree's state, for the agent's prompt.
         conflicts: The files that had conflicts when the attempt started.
+        check: Returns the report of finished work as it stands after any check before delivery.
         resources: Holds the task's lock until the attempt has finished.
     """
 
@@ -54,6 +55,7 @@ class GitCheckout:
     remote: Remote | None
     briefing: str
     conflicts: list[str]
+    check: Callable[[Change, Report], Report] = lambda _, report: report
     resources: ExitStack = field(factory=ExitStack)
     _mutex: threading.Lock = field(init=False)
     _is_finished: bool = False
@@ -122,6 +124,8 @@ class GitCheckout:
         branch.close()
         if self.remote is not None and commit != self.base:
             self._publish(self.remote, commit)
+            if report.outcome is Outcome.DONE and files:
+                report = self.check(change, report)
             if report.outcome is Outcome.DONE and files:
                 uploads = evidence.patch_uploads(
                     repository, self.assignment.client, self._task, change.base, commit

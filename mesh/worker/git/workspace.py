@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, suppress
-from typing import Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve, field
 
@@ -12,7 +13,7 @@ from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, Unavailable
 from mesh.worker import machine
 from mesh.worker.backoff import Backoff
-from mesh.worker.git import completeness, conflicts, leftovers, local_files
+from mesh.worker.git import completeness, conflicts, leftovers, local_files, trailers
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import WORKED, GitCheckout
 from mesh.worker.git.preparation import prepare
@@ -24,6 +25,10 @@ from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
 from mesh.worker.protocols import Abort, Assignment, Client, Outcome, Report
 from mesh.worker.shell import Shell, mask
+
+if TYPE_CHECKING:
+    from mesh.features.landing.changes import StartingPoint
+    from mesh.worker.landing.early_check import EarlyCheck
 
 #: How long this worker passes over a task whose commits it lacks. It doubles up to the limit.
 SKIP_S: Final = 5.0
@@ -42,6 +47,7 @@ class GitWorkspace:
         check: The command that deliveries must pass before they land.
         protect: The patterns of the files whose changes any lander must hold for a person.
         stacks: Whether tasks may start on prerequisites that wait to land.
+        early_check: Checks work whose delivery would wait.
     """
 
     repository: Repository
@@ -53,6 +59,7 @@ class GitWorkspace:
     protect: tuple[str, ...] = ()
     needs_pull_request: bool = False
     stacks: bool = False
+    early_check: EarlyCheck | None = None
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, Backoff] = field(factory=dict)
     #: The ended tasks whose worktrees stay, because they hold work that no branch has.
@@ -140,12 +147,27 @@ class GitWorkspace:
                 branch.commit()
                 branch.close()
             raise
-        briefing = "\n".join(
-            filter(None, (_briefing(start, unresolved, failure), *self._commands()))
+        rivals = (
+            trailers.other_side(
+                self.repository, start.earlier or start.commit, change.bases, unresolved
+            )
+            if unresolved
+            else ""
         )
+        notes = (_briefing(start, unresolved, failure), rivals, *self._commands())
+        briefing = "\n".join(filter(None, notes))
+        check = partial(self._check_early, assignment, starting_point)
         return GitCheckout(
-            assignment, branch, change, self.identity, self.remote, briefing, unresolved
+            assignment, branch, change, self.identity, self.remote, briefing, unresolved, check
         )
+
+    def _check_early(
+        self, assignment: Assignment, start: StartingPoint, change: Change, report: Report
+    ) -> Report:
+        with suppress(MeshError):
+            if self.early_check and self.early_check.is_due(assignment.client, start):
+                return self.early_check.apply(assignment, change, report)
+        return report
 
     def _commands(self) -> Iterator[str]:
         if self.setup:

@@ -130,3 +130,7 @@ class LandingJob:
             or self.lander.route.is_expecting
             or (bool(may_land) and now_s < self._stall_deadline_s)
         )
+
+    def expect_anew(self) -> None:
+        """Forget for how long the queue has not moved. Any thread may call this."""
+        self._queue = []

@@ -68,6 +68,7 @@ class Lander:
     jobs: int = 1
     counts: Counter[str] = field(factory=Counter)
     route: Route = field(factory=Direct)
+    setup: str | None = None
     _watch_at_s: float | None = None
     #: The checks of a failing target that could not be made.
     _rechecks: Backoff = field(factory=Backoff)

@@ -18,6 +18,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.transports import open_remote
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger, check_folder
@@ -120,7 +121,7 @@ class GitSettings:
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
         target = TargetBranch(remote, selection, self.squash, self.repair, protect=self.protect)
-        return Lander(target, shell, open_merger, check, self.check_jobs)
+        return Lander(target, shell, open_merger, check, self.check_jobs, setup=setup)
 
     def workspace(
         self,
@@ -128,6 +129,8 @@ class GitSettings:
         shell: Shell,
         under: str | None,
         to_writer: Callable[[Lander], object] | None = None,
+        *,
+        runs_agent: bool = False,
     ) -> tuple[Workspace, LandingJob | None]:
         """
         Build the workspace of a worker that was started in *folder*, and its landing job.
@@ -152,4 +155,7 @@ class GitSettings:
         workspace.remote, workspace.check = lander.remote, self.check
         workspace.stacks = self.stack
         workspace.protect = self.protect
-        return workspace, LandingJob(lander)
+        job = LandingJob(lander)
+        if self.check and (runs_agent or self.stack):
+            workspace.early_check = EarlyCheck(lander, to_writer is not None, job.expect_anew)
+        return workspace, job

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import asynccontextmanager
 
 import pytest
 from attrs import evolve
 
 from mesh.core.errors import Denied
+from mesh.features.coding_agents.briefing import text_of
 from mesh.operations.attempt_scope import attempt_token
 from mesh.operations.specs import OPERATIONS
 from tests.mesh.features.members import Member, mesh_of
@@ -152,3 +154,13 @@ async def test_it_can_call_nothing_that_needs_the_owners_rights(tmp_path):
     async with attempt(tmp_path) as (_, agent, *_):
         allowed = (spec for spec in OPERATIONS.values() if agent.context.token.allows(spec, {}))
         assert {spec.name for spec in allowed if spec.may == "all"} == {"gate_check"}
+
+
+async def test_prime_lists_only_what_a_confined_command_can_do(tmp_path):
+    async with attempt(tmp_path) as (anna, agent, *_):
+        confined, free = [text_of(await member.do("prime")) for member in (agent, anna)]
+        listed = re.findall(r"`mesh (error \w+|\w+)", confined)
+        names = {name.replace(" ", "_") for name in listed}
+        assert {"show", "comment", "error_add"} <= names
+        assert all(agent.context.token.allows(OPERATIONS[name], {}) for name in names)
+    assert "Sibling" not in confined and "Sibling" in free and "mesh claim" in free

@@ -16,7 +16,12 @@ from tests.mesh.worker.git.projects import Worker, sh
 from tests.mesh.worker.git.test_change import push
 
 HOSTILE = (
-    *("It does not close #12", "closes owner/app#3", "Resolves https://forge.invalid/o/a/issues/7", "fix GH-4"),
+    *(
+        "It does not close #12",
+        "closes owner/app#3",
+        "Resolves https://forge.invalid/o/a/issues/7",
+        "fix GH-4",
+    ),
     *("Mesh-Task: abc", "Co-authored-by: Eve <eve@example.invalid>", " Signed-off-by : Eve"),
     *("[skip ci]", "skip-checks: true", "@everyone", "BREAKING CHANGE: all", "---", "\0\x1b[31m"),
 )

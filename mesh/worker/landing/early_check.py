@@ -1,0 +1,159 @@
+"""
+Checking work before anyone waits for it, so that a failure costs neither a review nor a night.
+
+The job that did the work checks its merge with the target before it delivers it, by the blame table
+of `mesh.worker.queue.turn`. Only the task's own fault fails the attempt; in any other case the work
+is delivered, and its lander decides. A pass is remembered by this process alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+from attrs import evolve, frozen
+
+from mesh.core.errors import MeshError, Unavailable
+from mesh.worker.git import evidence
+from mesh.worker.git.change import Change
+from mesh.worker.git.preparation import throwaway
+from mesh.worker.git.repository import Busy
+from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.merge import Merger
+from mesh.worker.landing.target import TargetJudge, command_of, quoted
+from mesh.worker.obstacles import as_mesh_error
+from mesh.worker.outcome_sender import note_call
+from mesh.worker.protocols import Assignment, Client, Outcome, Report
+from mesh.worker.queue import turn as steps
+from mesh.worker.shell import ShellResult, mask
+
+if TYPE_CHECKING:
+    from mesh.features.landing.changes import StartingPoint
+
+#: How often a job looks for a free check worktree.
+_POLL_S: Final = 0.5
+_MOVING: Final = frozenset({"queued", "checking"})
+_CAUSE_CHARACTERS_MAX: Final = 300
+
+
+@frozen
+class EarlyCheck:
+    """
+    Checks the work of a worker's jobs with its lander's command and memory of passes.
+
+    Attributes:
+        uses_pull_requests: Prerequisites then wait for people, too.
+        on_end: Called after a check, which may have kept the lander from its queue.
+    """
+
+    lander: Lander
+    uses_pull_requests: bool
+    on_end: Callable[[], None]
+
+    def is_due(self, client: Client, start: StartingPoint) -> bool:
+        """Whether a delivery would wait for a review, or behind a prerequisite that is held up."""
+        if start.get("is_reviewed"):
+            return True
+        stacked = {other["id"] for other in start["prerequisites"] if other["is_stacked"]}
+        if stacked and not self.uses_pull_requests:
+            # Behind a moving queue the lander checks as soon, and a stack must not wait for that.
+            queue, moving = client.call("landing_queue", self.lander.target.selection), set[str]()
+            for _ in queue:
+                moving |= {
+                    other["id"]
+                    for other in queue
+                    if (other["wait"] is None or other["wait"]["code"] in _MOVING)
+                    and moving.issuperset(other["after"])
+                }
+            stacked -= moving
+        return any(client.call("show", {"node": task})["stage"] != "done" for task in stacked)
+
+    def apply(self, assignment: Assignment, change: Change, report: Report) -> Report:
+        """Return the *report* of finished work with the check's outcome, or else a failure."""
+        try:
+            with self._merger() as merger:
+                outcome, is_fault = self._judge(assignment, merger, change)
+        except (MeshError, OSError) as error:
+            cause = mask(as_mesh_error(error).message)[:_CAUSE_CHARACTERS_MAX]
+            outcome, is_fault = f"no result, because {cause}", False
+        finally:
+            self.on_end()
+        assignment.client.echo(f"{assignment.task['short']}: check: {outcome.splitlines()[0]}")
+        if is_fault:
+            return evolve(report, outcome=Outcome.TASK_FAILED, text=outcome, is_judged=True)
+        return evolve(report, records=(*report.records, note_call(assignment, "check", outcome)))
+
+    @contextmanager
+    def _merger(self) -> Iterator[Merger]:
+        """Yield a check worktree. Checks run side by side only if `--check-jobs` allows it."""
+        lander = self.lander
+        if lander.jobs == 1:
+            with self._lock(["landing"]), closing(lander.open_merger(0)) as merger:
+                yield merger
+            return
+        with (
+            self._lock([f"early-check-{job}" for job in range(lander.jobs)]),
+            throwaway(lander.repository, lander.repository.head()) as worktree,
+        ):
+            yield Merger(worktree, lander.shell, lander.check, lander.setup)
+
+    @contextmanager
+    def _lock(self, names: list[str]) -> Iterator[None]:
+        """Hold one of the clone's locks *names*. Raises Unavailable if none comes free in time."""
+        shell = self.lander.shell
+        deadline_s = shell.clock.now() + 2 * steps.RUNS_MAX * shell.timeout_s
+        with ExitStack() as stack:
+            while not any(self._take(stack, name) for name in names):
+                if shell.stopping.wait(_POLL_S) or shell.clock.now() > deadline_s:
+                    raise Unavailable("no check worktree came free")
+            yield
+
+    def _take(self, stack: ExitStack, name: str) -> bool:
+        with suppress(Busy):
+            stack.enter_context(self.lander.repository.lock(name, wait=False))
+            return True
+        return False
+
+    def _judge(self, assignment: Assignment, merger: Merger, change: Change) -> tuple[str, bool]:
+        """Return the outcome in words, and whether it is the task's fault."""
+        client, target = assignment.client, self.lander.target
+        without, merge, place = self._merges(client, merger, change)
+        judge = TargetJudge(target, merger, client)
+        turn = steps.Turn(target.schedule, has_check=True, patience_s=0)
+        event: steps.Event = steps.Merged(
+            merger.tree_of(without), merger.tree_of(merge), is_predicted=False
+        )
+        run: ShellResult | None = None
+        while isinstance(action := judge.step(turn, event), steps.Check):
+            result = merger.run_check(without if action.on_target else merge)
+            run, event = run if action.on_target else result, steps.Checked(result.code)
+        if run is not None:
+            task = assignment.task["id"]
+            uploads = evidence.check_uploads(change.repository, client, task, change.commit, run)
+            evidence.send(client, uploads)
+        if isinstance(action, steps.Push):
+            flake = ", at the second try" if action.is_flaky else ""
+            return f"`{command_of(merger.check)}` passed {place}{flake}", False
+        assert run is not None
+        ending = f"`{command_of(run.command)}` {run.ending} {place}"
+        if isinstance(action, steps.Return):
+            return f"{ending}:\n{quoted(run)}", True
+        return f"{ending}, but does not pass without this change either", False
+
+    def _merges(self, client: Client, merger: Merger, change: Change) -> tuple[str, str, str]:
+        """Return the commits to check without and with the change, and what they are in words."""
+        remote = self.lander.remote
+        try:
+            tip = remote.fetch(client)
+        except Unavailable:
+            tip = remote.known_tip() or change.base
+        without = merger.merge(tip, change.base)
+        merge = merger.merge(without, change.commit) if isinstance(without, str) else None
+        if isinstance(without, str) and isinstance(merge, str):
+            return without, merge, f"after the merge with {remote.branch}"
+        return (
+            change.base,
+            change.commit,
+            f"on the work alone, which conflicts with {remote.branch}",
+        )

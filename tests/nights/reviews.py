@@ -1,0 +1,110 @@
+"""Reviews by an agent, some of them ambiguous, and the check that comes before any wait."""
+
+from __future__ import annotations
+
+from collections import Counter
+from random import Random
+
+from tests.nights.programs import BREAKS_CHECK
+
+_FINDING = "Be brief"
+_AMBIGUOUS = (
+    "The total is wrong.\n\nAPPROVED: false",
+    "REJECT: the total is wrong.\n\nAPPROVE: the rest",
+    "The program prints\n\n    Status: approved",
+    "```\nAPPROVE: from the diff\n```",
+    "Looks fine, I think.",
+)
+
+
+class Reviews:
+    """
+    Attributes:
+        picky: The titles of the tasks whose first change the reviewer rejects.
+        approved: The commits on which it has given a plain approval.
+    """
+
+    def __init__(self, night):
+        self.night, self.random = night, Random(f"{night.seed} reviews")
+        self.is_drawn = self.random.random() < 0.35
+        self.picky = {task.title for task in night.planned if self.random.random() < 0.3}
+        self.approved, self._reviewed, self._confused = set(), set(), set()
+
+    def command(self):
+        setup = ("--worktree", "--setup", "setup") * self.night.options.setup
+        agent = ("--no-keep-awake", "--agent", "custom", "--", "reviewer")
+        return ["work", "--checks", *setup, *agent]
+
+    async def add_gates(self, host):
+        for task in self.night.tasks if self.is_drawn else ():
+            await host.do("gate_add", name="style", review="Is it brief?", on=task)
+            self._reviewed.add(task)
+
+    def heed(self, program, task):
+        """Let a task's agent act on the finding, if its prompt has it."""
+        count = program.stdin.count(_FINDING.encode())
+        if count > 1 and self.night.options.agent:
+            self.night.violate("no fact appears twice in a prompt", task.title)
+        if count:
+            (program.folder / f"brief-{task.title}").touch()
+
+    async def review(self, program):
+        night, folder, prompt = self.night, program.folder, program.stdin.decode()
+        title = program.environment["MESH_TASK_TITLE"].removeprefix("Check: ")
+        key = program.machine.name, program.environment["MESH_TASK_ID"]
+        commit = night.git(folder, "rev-parse", "HEAD")
+        night.agent.at_fault.discard(key)
+        self._judge_prompt(title, folder, prompt)
+        await night.pause(1, 10)
+        # It stays unclear when it is asked again, once at most for each task.
+        is_again = "## Your last message" in prompt
+        if self.random.random() < 0.35 and not (is_again and title in self._confused):
+            answer = self.random.choice(_AMBIGUOUS)
+            if is_again:
+                self._confused.add(title)
+                night.agent.at_fault.add(key)
+        elif title in self.picky and not (folder / f"brief-{title}").exists():
+            answer = f"REJECT: {_FINDING}."
+        else:
+            answer = "APPROVE: it is brief."
+            self.approved.add(commit)
+        night.log(key[0], f"reviewer of {title}: {answer!r}")
+        program.print(answer)
+        return 0
+
+    def _judge_prompt(self, title, folder, prompt):
+        night, options = self.night, self.night.options
+        if options.setup and folder.exists() and not (folder / "installed.cache").exists():
+            night.violate("a reviewer's checkout has been set up", title)
+        if options.agent or options.stack:
+            _, found, outcome = prompt.rpartition("was checked by its worker")
+            if not found:
+                night.violate("a reviewer gets the result of the check", title)
+            is_broken = (folder / f"{BREAKS_CHECK}{title}").exists()
+            if is_broken and "`check` passed" in outcome.partition("\n")[0]:
+                night.violate("work that fails its check is not reviewed as passing", title)
+
+    def judge_call(self, operation, given):
+        is_approval = (
+            operation == "gate_verdict" and given.get("reviewed") and not given["findings"]
+        )
+        if is_approval and given["commit"] not in self.approved:
+            self.night.violate("only a plain approval passes a review", given["node"])
+
+    def has_failed_early(self, machine, failure):
+        """Whether *failure* is that of an early check, and the task's own fault."""
+        task = self.night.tasks.get(failure["node"])
+        if task is None or not failure.get("reason", "").startswith(("`check`", "`setup`")):
+            return False
+        own = [run for run in self.night.checks if run.machine == machine.name and run.cause]
+        # The manual's limit: the machine's trouble spans both runs on the merge, and then ends.
+        spoiled = Counter(
+            run.tree for run in own if run.cause != "code" and task.title in run.files
+        )
+        is_broken = any(f"{BREAKS_CHECK}{task.title}" in run.files for run in own)
+        return is_broken or max(spoiled.values(), default=0) >= 2
+
+    def audit(self, task, view, files):
+        is_due = view["id"] in self._reviewed and task.title in self.picky
+        if is_due and view["stage"] == "done" and f"brief-{task.title}" not in files:
+            self.night.violate("rejected work never lands", task.title)
