@@ -16,7 +16,7 @@ BREAK: Final = "\u200b"
 #: What precedes the number of an issue or a pull request.
 REFERENCE: Final = r"(?:[#!]|GH-|/(?:issues|pulls?)/)(?=\d)"
 _ACTIVE: Final = re.compile(
-    rf"@(?=\w)|{REFERENCE}|\[(?=(?:skip|no|ci|actions)[ _](?:ci|skip|actions)\])", re.IGNORECASE
+    rf"@(?=\w)|{REFERENCE}|\[(?=(?:skip|no|ci|actions)[\s_]+(?:ci|skip|actions)\])", re.IGNORECASE
 )
 
 

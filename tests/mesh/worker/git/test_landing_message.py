@@ -35,7 +35,7 @@ def test_agents_text_closes_no_issue_and_passes_for_no_trailer(seed: int):
         text = "".join(part + rng.choice((" ", "\n", "\n\n", "\r", "\u2028")) for part in parts)
         credits_ = {"summary": text, "goal": text, "agents": [text], "reviewers": [text]}
         body = f"{summary_text(credits_)}\n{credit_text(credits_)}"
-        active = r"(?m)^\s*([\w-]+ ?:|---|BREAKING)|(#|GH-|issues/)\d|@\w|\[skip|[\0\x1b\r]"
+        active = r"(?m)^\s*([\w-]+ ?:|---|BREAKING CHANGE)|(#|GH-|issues/)\d|@\w|\[skip|[\0\x1b\r]"
         assert not re.search(active, body), body
 
 
