@@ -109,7 +109,8 @@ class Gitea(Rest):
             self.http.send("POST", self.path(f"/pulls/{pull.number}/merge"), document)
         except ForgeRefused as error:
             # All unmet rules have the status 405, and only the text tells them apart.
-            return MergeRefusal(error.reason or error.message, "is behind" in error.reason)
+            reason = error.reason or error.message
+            return MergeRefusal(reason, "is behind" in reason, "try again later" in reason)
         return None
 
     def update_branch(self, pull: PullRequest) -> None:

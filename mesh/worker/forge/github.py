@@ -103,7 +103,7 @@ class GitHub(Rest):
             state = self.pull(pull.number).merge_state
             if state not in {MergeState.CLEAN, MergeState.UNSTABLE}:
                 reason = f"the forge gives its state as {state}"
-                return MergeRefusal(reason, state is MergeState.BEHIND)
+                return MergeRefusal(reason, state is MergeState.BEHIND, state is MergeState.UNKNOWN)
             self.http.send("PUT", path, {**document, "merge_method": method})
         except ForgeRefused as error:
             return MergeRefusal(error.reason or error.message)

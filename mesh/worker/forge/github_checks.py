@@ -133,21 +133,21 @@ def _result(found: Any) -> Result:
 
 
 def _run(found: Any) -> _Run:
-    path, result = text(found["path"]), _result(found)
+    path, result = text(found.get("path")), _result(found)
     whole = Job(
         name=text(found.get("name")) or path,
-        workflow=str(int(found["workflow_id"])),
+        workflow=text(found.get("workflow_id")) or path,
         result=result,
         summary=f"No job failed, so {path} may be invalid." if result is Result.FAILED else "",
         url=text(found["html_url"]),
-        updated_s=seconds(found["updated_at"]),
+        updated_s=seconds(found.get("updated_at")),
     )
     return _Run(
         id=int(found["id"]),
         event=text(found["event"]),
         branch=text(found.get("head_branch")),
         commit=text(found["head_sha"]),
-        started_s=seconds(found.get("run_started_at") or found["created_at"]),
+        started_s=seconds(found.get("run_started_at") or found.get("created_at")),
         is_skipped=found["conclusion"] == "skipped",
         whole=whole,
     )

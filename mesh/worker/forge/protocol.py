@@ -225,10 +225,17 @@ class Comment:
 
 @frozen
 class MergeRefusal:
-    """Why the forge did not merge. *is_behind*: the branch must first take in the target."""
+    """
+    Why the forge did not merge.
+
+    Attributes:
+        is_behind: The branch must first take in the target.
+        is_passing: The forge is still working out whether it can.
+    """
 
     reason: str
     is_behind: bool = False
+    is_passing: bool = False
 
 
 class Forge(Protocol):

@@ -48,8 +48,6 @@ IDLE_POLLS_MAX: Final = 20
 MERGE_POLLS_MAX: Final = 120
 #: Requests for one merge after which it needs a person. They span about `MERGE_POLLS_MAX` polls.
 _MERGE_TRIES_MAX: Final = 7
-#: Refusals of one merge that are taken to be passing.
-_PASSING_TRIES_MAX: Final = 2
 _SEEN_MAX: Final = 300
 #: Among a record's keys: one of its commits has had a CI result.
 _HAD_CI: Final = "had-ci"
@@ -371,9 +369,8 @@ class Watcher:
             wait = self._send(client, task, seen, again, 1) if isinstance(again, Update) else again
             assert isinstance(wait, Wait)
             return evolve(wait, keys=(key,))
-        # Gitea also refuses for the moment in which it looks for conflicts.
-        is_early = tries <= _PASSING_TRIES_MAX and self.poll_s > 0
-        return Wait(f"cannot be merged yet: {refusal.reason}", not is_early, is_passing=is_early)
+        is_passing = refusal.is_passing and is_recent
+        return Wait(f"cannot be merged yet: {refusal.reason}", not is_passing, is_passing)
 
 
 def _has_turn(task: ForgeTask, now_s: float) -> bool:

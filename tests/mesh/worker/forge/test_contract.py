@@ -75,7 +75,7 @@ def merge(forge, pull):
 
     def decision():
         refusal = forge.merge(pull, ["squash"])
-        return [] if refusal and "try again later" in refusal.reason else [refusal]
+        return [] if refusal and refusal.is_passing else [refusal]
 
     return eventually(decision)[0]
 

@@ -105,7 +105,7 @@ def test_two_writers_in_a_partition_duplicate_nothing(team):
 @pytest.mark.parametrize("count", [1, pytest.param(50, marks=pytest.mark.bench)])
 def test_unchanged_pull_requests_cost_almost_nothing(team, monkeypatch, count):
     site, worker = team.site, team.worker(poll_s=30, label="mesh")
-    site.page_size, site.rules.approvals = 100, 1
+    site.page_size, site.rules.approvals, site.validates = 100, 1, False
     for number in range(count):
         site.report(
             team.head(team.propose(worker, f"Add {number}", f"touch {number}")), "a", "success"
