@@ -137,9 +137,7 @@ def work(
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = _open_shell(options, connection)
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
-    workspace, landing = options.workspace(
-        Path.cwd(), shell, under, to_writer, runs_agent=bool(agents.agent)
-    )
+    workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer, agent=agents.agent)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
     task_filter = {**wanted, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:

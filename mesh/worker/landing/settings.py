@@ -130,12 +130,12 @@ class GitSettings:
         under: str | None,
         to_writer: Callable[[Lander], object] | None = None,
         *,
-        runs_agent: bool = False,
+        agent: str | None = None,
     ) -> tuple[Workspace, LandingJob | None]:
         """
         Build the workspace of a worker that was started in *folder*, and its landing job.
 
-        *to_writer* routes the lander through pull requests.
+        *to_writer* routes the lander through pull requests. *agent* is the value of `--agent`.
         """
         if not self.uses_worktrees:
             with suppress(LocalError):
@@ -156,6 +156,6 @@ class GitSettings:
         workspace.stacks = self.stack
         workspace.protect = self.protect
         job = LandingJob(lander)
-        if self.check and (runs_agent or self.stack):
+        if self.check and (agent or self.stack):
             workspace.early_check = EarlyCheck(lander, to_writer is not None, job.expect_anew)
         return workspace, job
