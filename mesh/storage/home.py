@@ -29,6 +29,8 @@ SOCKET_PATH_BYTES_MAX: Final = 103
 
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 _LOCK_BYTES_MAX: Final = 32
+#: Names a home that a sandbox hides, and for which `MESH_HOME` stands in. Hooks still name it.
+HIDDEN_HOME: Final = "MESH_HIDDEN_HOME"
 
 
 def default_home() -> Path:
@@ -109,6 +111,8 @@ class Home:
         try:
             # The socket's location is derived from the path, so the path must be canonical.
             self.path = path.expanduser().resolve()
+            if str(self.path) == os.environ.get(HIDDEN_HOME):
+                self.path = default_home().resolve()
         except RuntimeError as error:
             raise HomeRefused(
                 f"{path} does not resolve to a folder: {str(error).rstrip('.')}",

@@ -22,6 +22,7 @@ from typing import Any, Final
 from attrs import define, frozen
 
 from mesh.core.errors import Precondition
+from mesh.storage.home import HIDDEN_HOME
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import launcher, ports
@@ -178,6 +179,7 @@ class Srt(Wrapper):
             "PWD": str(room.folder),
             "HOME": str(room.home),
             "MESH_HOME": str(room.files / "mesh"),
+            HIDDEN_HOME: str(self.home.path),
             "XDG_CACHE_HOME": str(self._cache(room)),
             "GIT_CONFIG_NOSYSTEM": "1",
             # Claude Code ignores TMPDIR on macOS.

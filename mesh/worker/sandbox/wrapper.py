@@ -11,6 +11,7 @@ from typing import Final
 from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
+from mesh.storage.home import HIDDEN_HOME
 from mesh.worker.confinement import Cell
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox.git_view import git_settings, named_files
@@ -79,6 +80,7 @@ class Wrapper(Sandbox):
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         places = {"MESH_HOME": room.files / "mesh", "XDG_CACHE_HOME": room.cache()}
+        places[HIDDEN_HOME] = self.home.path
         # The user's git configuration is hidden, since it may hold credentials.
         identity = {
             f"GIT_{role}_{key.upper()}": value

@@ -22,6 +22,7 @@ ALLOWED = {
     "git commit -qm $n; done; git commit -q --amend -m two; git rebase -qf HEAD~2",
     "stash": "trap 'git checkout -q .' EXIT; echo more >> shared; git stash -q; git stash drop -q",
     "show": "mesh show $MESH_TASK_ID",
+    "name_the_nodes_home_as_hooks_do": "mesh --home {home}/node show $MESH_TASK_ID",
     "comment": "mesh comment $MESH_TASK_ID hello",
     "reach_a_listed_host": FETCH + " http://{listed}/",
     "reach_a_listed_local_port": FETCH + " http://{local}/",
