@@ -95,7 +95,12 @@ def tool(request):
 
 @pytest.fixture(scope="module")
 def results(tmp_path_factory, tool):
-    with opened_site(tmp_path_factory.mktemp("rows")) as site:
+    with (
+        opened_site(tmp_path_factory.mktemp("rows")) as site,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        # An attempt starts srt about ten times, which takes minutes on a loaded machine.
+        patch.setattr("tests.cli.machine.RUN_S_MAX", 240)
         site.use(tool)
         # With srt, a login in the clone's own configuration is refused at the start.
         scope = f"--file {site.home}/.gitconfig" if tool == "srt" else "--local"
