@@ -21,7 +21,7 @@ SYSTEM: Final = tuple(
 #: These have thousands of programs, whose links stay within the system.
 _PACKAGED: Final = frozenset(map(Path, ("/bin", "/sbin", "/usr/bin", "/usr/sbin")))
 _PACKAGES: Final = ("capability", "cli", "crdt", "mesh", "simulations", "worknode_mesh.py")
-_PROGRAM_FOLDERS: Final = ("bin", "sbin", "condabin")
+_PROGRAM_FOLDERS: Final = ("bin", "sbin", "condabin", "shims")
 #: What `make install` or an unpacked release leaves, and a folder of personal scripts lacks.
 _BUILT: Final = tuple(
     Toolchain("a program", marker=marker, parts=PREFIX)
@@ -80,9 +80,11 @@ class Installations:
         """Add this program, the table's places, and the programs on PATH."""
         for name in _PACKAGES:
             self.show(Path(__file__).parents[3] / name)
-        for place in (place for row in TOOLCHAINS for place in row.places):
-            for path in _parts(place.path(), place.parts):
-                self.show(path)
+        for row in TOOLCHAINS:
+            for place in row.places:
+                for path in _parts(place.path(), place.parts):
+                    self.show(path)
+                self._hide(row, place.path())
         self._program(Path(sys.executable))
         named = (os.environ.get(name, "") for name in ("JAVA_HOME", "GOROOT"))
         listed = [f"{path}/bin" for path in (sys.prefix, sys.base_prefix, *filter(None, named))]
@@ -108,6 +110,10 @@ class Installations:
                 for link in () if is_system(path) else filter(Path.is_symlink, path.iterdir()):
                     if link.is_file():
                         self.show(link)
+
+    def _hide(self, row: Toolchain, folder: Path) -> None:
+        if row.private:
+            self.private.update(follow(path)[0] for path in _parts(folder, row.private))
 
     def _is_planted(self, links: Iterable[Path]) -> bool:
         """Whether one of *links* is in a checkout, where a task may have put it."""
@@ -177,8 +183,7 @@ class Installations:
                 if real.is_relative_to(prefix) and real not in (*self.checkouts, *self.homes):
                     self.shown.add(real)
                     self.links |= links
-            if row.private:
-                self.private.update(path.resolve() for path in _parts(prefix, row.private))
+            self._hide(row, prefix)
             if row.name == "venv":
                 self._environment(prefix)
         # Homebrew's packages link to each other through the folder above their `Cellar`.

@@ -52,7 +52,7 @@ class Toolchain:
         places: Where it is installed. These are shown, read-only.
         marker: A pattern that identifies an installation, wherever a `bin` on PATH leads to one.
         parts: What is shown of such an installation; everything if empty.
-        private: What stays hidden inside those parts.
+        private: What stays hidden inside its places and installations.
         variables: Patterns for the variables that are passed on. None of them holds a token.
         settings: Variables that are set. `{cache}` is the folder that lasts between commands.
         copied: Its files in the home, by name in the private home, with the keys that are kept of
@@ -100,6 +100,11 @@ TOOLCHAINS: Final = (
     Toolchain(
         "pyenv",
         (Place("~/.pyenv", "PYENV_ROOT", "bin libexec plugins pyenv.d shims version versions"),),
+        # Also its relatives, such as nodenv and goenv.
+        marker="versions/*/bin",
+        parts="bin libexec plugins *env.d shims version versions",
+        # It makes every `pip install` fail when the shims cannot be written.
+        private="pyenv.d/exec/pip-rehash",
         variables="PYENV_VERSION",
         version_files=".python-version",
     ),

@@ -25,6 +25,8 @@ SECRET = "planted-secret"
 
 def put(path, text=SECRET, mode=0o644):
     path.parent.mkdir(parents=True, exist_ok=True)
+    # It may be a hard link to a file of a real installation.
+    path.unlink(missing_ok=True)
     path.write_text(f"{text}\n")
     path.chmod(mode)
     return path
