@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import lru_cache
@@ -14,9 +15,10 @@ from attrs import define, field, frozen
 from mesh.core.errors import Precondition
 from mesh.features.processes.bubblewrap import Mount, mount_options
 from mesh.worker.confinement import Cell
-from mesh.worker.git.process import Git
+from mesh.worker.git.process import GIT, Git
 from mesh.worker.sandbox import mounts, ports
 from mesh.worker.sandbox.git_view import GitView, config_text, git_settings, named_files
+from mesh.worker.sandbox.installations import is_system
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.remedies import remedy
 from mesh.worker.sandbox.sandbox import Room, RoomCell, Sandbox, signal_code, subcommand
@@ -30,6 +32,8 @@ _ISOLATION: Final = (
     *("--unshare-all", "--unshare-user", "--cap-drop", "ALL", "--die-with-parent", "--new-session"),
     *("--proc", "/proc", "--dev", "/dev", "--tmpfs", "/tmp", "--tmpfs", "/var/tmp"),  # noqa: S108
 )
+#: Git's settings that name a filter, or a driver for merges or differences.
+_PROGRAMS: Final = re.compile(r"(filter|merge|diff)\..+\..+|diff\.external")
 #: If bubblewrap died of SIGTERM, the command would be killed without its time to clean up.
 _IGNORING_SIGTERM: Final = ("/bin/sh", "-c", 'trap "" TERM; exec "$@"', "sh")
 
@@ -40,6 +44,7 @@ class Bubblewrap(Sandbox):
 
     program: str
     surroundings: Surroundings = field(init=False)
+    _bare: Surroundings = field(init=False)
     #: Git's settings by worktree.
     _settings: Callable[[Path], list[tuple[str, str]]] = field(
         factory=lambda: lru_cache(_WORKTREES_KEPT)(git_settings), init=False
@@ -55,6 +60,7 @@ class Bubblewrap(Sandbox):
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         self.surroundings = Surroundings.survey(self.policy, node=self.home.path, top=self.top)
+        self._bare = self.surroundings.without_programs()
 
     def _accounts(self, room: Room) -> list[Mount]:
         """Return account files that name the user, even one from a directory service."""
@@ -91,9 +97,12 @@ class Bubblewrap(Sandbox):
             ],
         }
 
-    def _mounts(self, room: Room, named: Sequence[Path] = ()) -> list[Mount]:
+    def _mounts(
+        self, room: Room, named: Sequence[Path] = (), *, is_bare: bool = False
+    ) -> list[Mount]:
+        surroundings = self._bare if is_bare else self.surroundings
         home, private, login = Path.home().resolve(), room.home, self.policy.login
-        self.surroundings.furnish(home=private, cache=room.cache())
+        surroundings.furnish(home=private, cache=room.cache())
         found = [*self._accounts(room), Mount(home, "write", private)]
         found.append(Mount(home / ".cache", "write", room.cache()))
         if room.seat is not None:
@@ -103,7 +112,7 @@ class Bubblewrap(Sandbox):
         if self.home.path.is_dir():
             found.append(Mount(self.home.path.resolve(), "write", room.files / "mesh"))
         named = [*named, *(self.policy.scripts if room.seat else ())]
-        return mounts.realise(self.surroundings.visibility(room.top, named), found)
+        return mounts.realise(surroundings.visibility(room.top, named), found)
 
     def _git_mounts(self, room: Room, layout: Layout) -> list[Mount]:
         view = GitView(layout, room.files / "git")
@@ -119,7 +128,12 @@ class Bubblewrap(Sandbox):
             entries = filter(None, Git(self.top).run(*listing).output.split("\0"))
             sources = ((self.top / entry.partition("\n")[2]).resolve() for entry in entries)
             paths += [layout.common / "modules", *(s for s in sources if self.top in s.parents)]
-        return [*self._mounts(room, paths), *found]
+        # The system's git needs no toolchain, unless a setting makes it run another program.
+        is_bare = subcommand(room.git) not in {"", "submodule"} and not any(
+            _PROGRAMS.fullmatch(key) for key, _ in settings
+        )
+        is_bare = is_bare and is_system(Path(GIT)) and is_system(Path(GIT).resolve())
+        return [*self._mounts(room, paths, is_bare=is_bare), *found]
 
     def _furnish(self, room: Room) -> Cell:
         found = self._git_mounts(room, room.layout) if room.layout else self._mounts(room)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Literal
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from mesh.worker.sandbox import settings_files
 from mesh.worker.sandbox.installations import SYSTEM, Installations, follow, is_below
@@ -68,6 +68,7 @@ class Surroundings:
     #: The user's own checkout.
     top: Path
     _node: Path
+    _system: tuple[Path, ...]
     _found: Installations
     _places: Mapping[str, str]
     _copies: Mapping[str, str]
@@ -90,9 +91,14 @@ class Surroundings:
             for place in row.places
             if place.variable and place.is_set and os.path.isdir(place.path())  # noqa: PTH112
         }
-        for path in (Path.home(), node, *SYSTEM):
-            found.links |= follow(path)[1]
-        return cls(policy, top, node.resolve(), found, places, settings_files.copies())
+        found.links |= _usual_links(node)
+        system = tuple(path.resolve() for path in SYSTEM if path.exists())
+        return cls(policy, top, node.resolve(), system, found, places, settings_files.copies())
+
+    def without_programs(self) -> Surroundings:
+        """Return these surroundings with only the system's programs, which take fewer mounts."""
+        found = evolve(self._found, shown=set(), links=_usual_links(self._node))
+        return evolve(self, found=found, places={}, copies={})
 
     def visibility(self, own: Path, named: Iterable[Path] = ()) -> Visibility:
         """
@@ -101,7 +107,7 @@ class Surroundings:
         *named* are further paths to read, which this machine's user has named.
         """
         found, checkouts = self._found, _checkouts(self.top)
-        rules: dict[Path, Access] = {path.resolve(): "read" for path in SYSTEM if path.exists()}
+        rules: dict[Path, Access] = dict.fromkeys(self._system, "read")
         # A command in the checkout may have replaced such a path with a link since the survey.
         shown = (p for p in found.shown if not is_below(p, checkouts) or p.resolve() == p)
         rules |= dict.fromkeys(shown, "read")
@@ -174,9 +180,14 @@ def _private(folder: Path) -> Iterator[Path]:
     with suppress(OSError), os.scandir(folder) as entries:
         for entry in (entry for entry in entries if not entry.is_symlink()):
             if not entry.stat().st_mode & stat.S_IROTH:
-                yield Path(entry)
+                yield from [Path(entry)] if os.access(entry, os.R_OK) or entry.is_dir() else []
             elif entry.is_dir():
                 yield from _private(Path(entry))
+
+
+def _usual_links(node: Path) -> dict[Path, Path]:
+    ways = (follow(path)[1] for path in (Path.home(), node, *SYSTEM))
+    return {link: text for way in ways for link, text in way.items()}
 
 
 def _homes() -> tuple[Path, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 
 import pytest
@@ -10,6 +11,7 @@ from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from tests.mesh.worker.sandbox.site import MARKS
+from tests.mesh.worker.sandbox.test_visibility import program
 
 pytestmark = MARKS
 EDIT = "echo 'echo ran >> ~/filter.log; cat' > filter.sh"
@@ -84,3 +86,23 @@ def test_a_new_worktree_gets_large_files_that_only_the_server_has(site):
     site.confine()
     worktree.add(repository.head())
     assert (worktree.folder / "a.bin").read_bytes() == b"large\n"
+
+
+@pytest.mark.parametrize("setting", ["filter.tidy.smudge", "merge.tidy.driver"])
+def test_a_program_in_the_home_is_there_when_a_setting_names_it(site, monkeypatch, setting):
+    program(site.home / "bin/tidy", 'echo tidied > "${1:-/dev/stdout}"')
+    monkeypatch.setenv("PATH", f"{site.home}/bin:{os.environ['PATH']}")
+    site.sh(
+        f"""
+        echo 'values filter=tidy merge=tidy' > .gitattributes; echo 1 > values; git add .
+        git commit -qm one; git checkout -qb side; echo 2 > values; git commit -qam two
+        git checkout -q main; echo 3 > values; git commit -qam three
+        git config {setting} '{"tidy %A" if "merge" in setting else "tidy | cat"}'
+        """
+    )
+    worktree = Worktree.named(Repository.open(site.clone), "aaaabbbb")
+    site.confine()
+    worktree.add("main")
+    if "merge" in setting:
+        assert worktree.merge("side", "Merge") == []
+    assert (worktree.folder / "values").read_text() == "tidied\n"
