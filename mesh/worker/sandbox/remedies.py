@@ -40,10 +40,12 @@ def remedy(output: str, root: Path = Path("/")) -> str:
         return (
             "`mesh sandbox --dry-run` lists the paths that it mounts; check the one that it names"
         )
+    is_container = any((root / name).exists() for name in (".dockerenv", "run/.containerenv"))
+    # AppArmor lets the namespace be made, and then refuses its first use.
+    if re.search(r"[ug]id map: Permission denied|RTM_NEW", output):
+        return f"{_APPARMOR}. Otherwise, {_CONTAINER}" if is_container else _APPARMOR
     # A container shows its host's kernel settings, and cannot change them.
-    if "mount proc" in output or any(
-        (root / n).exists() for n in (".dockerenv", "run/.containerenv")
-    ):
+    if is_container or "mount proc" in output:
         return _CONTAINER
     for name, value in _SWITCHES.items():
         if setting(name) == "0":

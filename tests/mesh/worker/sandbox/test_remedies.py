@@ -13,7 +13,7 @@ REFUSED = "bwrap: No permissions to create new namespace, likely because the ker
     [
         # anthropic-experimental/sandbox-runtime issue 74, and akitaonrails/ai-jail issue 34.
         ("bwrap: loopback: Failed RTM_NEWADDR: Operation not permitted", UBUNTU, "apparmor_parser"),
-        ("bwrap: setting up uid map: Permission denied", UBUNTU, "extra-profiles"),
+        ("bwrap: setting up uid map: Permission denied", {".dockerenv": ""}, "extra-profiles"),
         ("bwrap: Can't mount proc on /newroot/proc: Operation not permitted", {}, "systempaths"),
         (REFUSED, {**UBUNTU, ".dockerenv": ""}, "docker run"),
         (REFUSED, {"run/.containerenv": ""}, "podman run"),
