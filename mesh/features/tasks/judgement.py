@@ -18,7 +18,7 @@ from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import WRITE
 from crdt.cells import REGISTER, RegisterCell
 from crdt.hlc import milliseconds
-from mesh.core.errors import Denied, Precondition
+from mesh.core.errors import Conflict, Denied
 from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, last_failure
@@ -271,7 +271,7 @@ async def record_met(
     claim = replica.store.task_state(goal).holder
     is_holder = claim is not None and Caller.of(context).has_made(replica, claim)
     if claim is None or not is_holder or not is_goal(replica.store.worknodes[goal]):
-        raise Precondition(
+        raise Conflict(
             f"task {short} is not a goal that you are judging",
             hint=f"to accept a goal yourself: mesh review {short} --approve",
         )

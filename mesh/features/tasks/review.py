@@ -543,8 +543,11 @@ def subject_of(context: Context, task_id: WorknodeId) -> str:
 def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]:
     backlog, store = context.node.tasks, context.node.replica.store
     asking = (t for t in backlog.parked(Stage.NEEDS_ANSWER) if file_requests.requested(context, t))
-    for task in filter(context.can_see, (*backlog.parked(Stage.REVIEW), *asking)):
-        if root is None or root in lineage(store, task):
+    tasks = list(filter(context.can_see, (*backlog.parked(Stage.REVIEW), *asking)))
+    for task in tasks:
+        # Only a list of one shows its details, and a goal's follow-ups are other decisions.
+        is_aside = root in tasks and task != root and follow_ups.is_pending(context.node, task)
+        if root is None or (root in lineage(store, task) and not is_aside):
             yield task
 
 

@@ -139,9 +139,10 @@ async def create(context: Context, args: CreateArgs) -> Created:
         check_quota(context, parent, args["kind"])
         reject_dependency_cycles(context, composed.writes, parent)
         await _submit_if_any(context, writes)
-        _warn_if_hidden(context, composed.node)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
+        else:
+            _warn_if_hidden(context, composed.node)
     return {**context.response(composed.node), "existed": existed}
 
 

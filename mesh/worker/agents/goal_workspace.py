@@ -76,9 +76,9 @@ class GoalWorkspace:
             return self.others.prepare(assignment)
         brief, repository = brief_of(assignment), repository_at(self.folder)
 
-        def job(notes: str) -> Breakdown:
+        def job(*notes: str) -> Breakdown:
             return Breakdown(
-                goal_prompt(task, brief, notes),
+                goal_prompt(task, brief, "\n".join((*notes, *self._check()))),
                 lambda text: client.call("breakdown_check", {"node": task["id"], "subtasks": text}),
             )
 
@@ -98,13 +98,17 @@ class GoalWorkspace:
                 worktree = resources.enter_context(throwaway(repository, commit))
                 notes = [folder_notes(commit, self.folder), *self._combine(worktree, missing)]
                 notes += self._set_up(worktree)
-                judge = Judge(job("\n\n".join(notes)), judging, commit)
+                judge = Judge(job(*notes), judging, commit)
                 return ReadingCheckout(worktree.folder, judge, resources.pop_all())
         except Unavailable as error:
             report = Report(Outcome.DEFERRED, error.message, retry_after_s=0, skip_s=_SKIP_S)
             raise Abort(report) from error
         except GitError as error:
             raise Abort(Report(Outcome.WORKER_FAILED, error.message)) from error
+
+    def _check(self) -> Iterator[str]:
+        if isinstance(tasks := self.others, GitWorkspace) and tasks.check and tasks.remote:
+            yield f"A subtask lands only if the project's check passes: `{mask(tasks.check)}`."
 
     def _tip(self, repository: Repository | None, client: Client) -> tuple[str | None, bool]:
         """Return the commit to check out, and whether a git server has just confirmed it."""
@@ -138,8 +142,7 @@ class GoalWorkspace:
             is_here = repository is not None and repository.has(commit)
             if not is_here and not (remote and remote.obtain(client, task["id"], commit)):
                 raise Unavailable(
-                    f"the goal cannot be judged here: commit {commit[:12]} of its subtask "
-                    f"{task['short']} is not in {self.folder}"
+                    f"cannot judge it without commit {commit[:12]} of its subtask {task['short']}"
                 )
             if repository is not None and tip is not None and not repository.contains(tip, commit):
                 yield task["short"], commit

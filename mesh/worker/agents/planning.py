@@ -24,7 +24,7 @@ _TEMPLATE: Final = Template("""\
 You are planning one goal of a shared backlog, unattended. Read the project, and break the goal \
 down into subtasks for other agents. Do not implement anything.
 
-$task$acceptance$context$memory$files$prerequisites$log$rejected$workspace$finish""")
+$task$acceptance$context$memory$files$checks$prerequisites$log$rejected$workspace$finish""")
 _OPENING: Final = """\
 End your final message with a short rationale and a JSON array of subtasks in a code block:
 

@@ -195,7 +195,8 @@ def _plan(goal: Mapping[str, Any], listed: set[str]) -> Iterator[Item]:
         if other["id"] not in listed
     ]
     if siblings:
-        yield Item("Its other subtasks, which are not yours", "\n".join(siblings), 8)
+        label = "Its other subtasks, which are not yours; `mesh comment ID TEXT` reaches them"
+        yield Item(label, "\n".join(siblings), 8)
 
 
 def _memory(brief: Mapping[str, Any]) -> Iterator[Item]:

@@ -50,7 +50,8 @@ function waitingDecisions() {
   const questions = background('questions', 'questions') ?? [];
   const reviews = background('reviews', 'review') ?? [];
   const obstacles = (background('obstacles', 'causes') ?? []).filter(isObstacle);
-  return obstacles.length + questions.length + reviews.filter(({ awaits }) => awaits.includes('person')).length;
+  // A request for files is also a question.
+  return obstacles.length + questions.length + reviews.filter(({ awaits, about }) => awaits.includes('person') && about !== 'files').length;
 }
 
 function store(views) {

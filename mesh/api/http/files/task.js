@@ -28,6 +28,7 @@ const SHOWN_ELSEWHERE = new Set([...MERGED_FIELDS, 'title', 'status', 'priority'
 /** For decisions that are not on a delivery: the heading, both buttons, and the question of the text field. */
 const REQUESTS = {
   goal: ['Goal not met: you decide', 'Accept as met', 'Plan again', 'What is missing?'],
+  judge: ['Waiting for a judge; you may decide instead', 'Accept as met', 'Plan again', 'What is missing?'],
   follow_up: ['Proposed as a follow-up', 'Approve', 'Reject', 'Why is it not needed?'],
   files: ['Its agent asks for more files', 'Grant', 'Refuse', 'What should it do instead?'],
 };
@@ -103,9 +104,10 @@ const topBar = ({ parent, path, short }) => h('div.top', {},
 function decision(task, review) {
   const callout = (title, ...content) => h('section.callout', { 'data-key': `decision ${task.stage}`, 'data-stage': task.stage },
     h('h3', {}, stageIcon(task.stage, { 'aria-hidden': 'true' }), title), content);
-  if (review?.about in REQUESTS) {
-    const [title, approve, reject, placeholder] = REQUESTS[review.about];
-    return callout(title, review.result && markdown(review.result), review.document && longResult(review.document),
+  const request = REQUESTS[task.wait?.code === 'judge' ? 'judge' : review?.about];
+  if (request) {
+    const [title, approve, reject, placeholder] = request;
+    return callout(title, review?.result && markdown(review.result), review?.document && longResult(review.document),
       composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id })], { node: task.id }));
   }
   if (task.stage === 'needs_answer') {
@@ -133,7 +135,7 @@ const verdict = (task, review) => task.judgement && !review && judgement(task.ju
 
 /** Why a task waits, unless `decision` or the properties say it. */
 function waiting({ wait, stage }) {
-  const isSaid = !wait || ['question', 'review', 'failed', 'files', 'follow_up', 'not_met'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
+  const isSaid = !wait || ['question', 'review', 'failed', 'files', 'follow_up', 'not_met', 'judge'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
   return !isSaid && h('section.callout', { 'data-key': 'wait', 'data-tone': wait.needs_person ? 'warn' : 'plain' },
     h('h3', {}, wait.needs_person ? 'Needs a person' : wait.code === 'checking' ? 'Landing' : 'Waiting', wait.since && h('span.meta', {}, 'began ', time(wait.since))),
     waitText(wait));

@@ -176,3 +176,14 @@ def test_a_request_is_read_however_it_is_formatted_and_prose_is_none(seed):
         assert files_in(before + line + rng.choice(["", "\r\n", "\nThanks"])) == paths
         prose = rng.choice(["Which files: {}?", "PROFILES: {}", "FILES: ../{}", "FILES:\n{}"])
         assert not files_in(prose.format(paths[0]))
+
+
+async def test_a_follow_up_does_not_hide_its_goals_further_subtasks(tmp_path):
+    async with at_work(tmp_path) as (anna, goal, code, docs, agent):
+        await anna.do("breakdown_judge", setting="on")
+        found = await agent.new("Mention it", discovered_from=[code])
+        assert [item["id"] for item in await anna.do("review", node=goal)] == [found]
+        for task in (code, docs):
+            await anna.do("done", "job", node=task)
+        await propose(anna, goal, json.dumps([subtask("gap")]))
+        assert [item["id"] for item in await anna.do("review", node=goal)] == [goal]

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import json
 import random
+from types import SimpleNamespace
 
 import pytest
 
+from mesh.worker.agents.goal_workspace import GoalWorkspace
 from mesh.worker.agents.jobs import Incomplete
 from mesh.worker.agents.judging import Judge
 from mesh.worker.agents.planning import Breakdown
-from mesh.worker.protocols import Outcome
+from mesh.worker.protocols import Abort, Assignment, Outcome
+from mesh.worker.workspaces import SharedFolder
+from tests.cli.commands.test_ui import call
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin, sh
 
 GAP = '```json\n[{"title": "Docs", "acceptance_criteria": "x", "files": ["README"]}]\n```'
@@ -65,7 +69,7 @@ def test_nothing_that_doubts_the_goal_reads_as_met(seed):
 
 #: Plans two files, and finds the goal met only if its folder has both and is set up.
 AGENT = r"""
-case $(cat) in
+case $(tee -a "$PROMPTS") in
 "You are planning"*) echo '[{"title": "a", "acceptance_criteria": "a", "files": ["a"]},
   {"title": "b", "acceptance_criteria": "b", "files": ["b"]}]';;
 "You are judging"*) ls a b "$SET_UP" >&2 && echo 'MET: Both files are there.' || echo 'FAILED: no';;
@@ -76,7 +80,9 @@ esac
 
 @pytest.mark.full
 @pytest.mark.integration
-@pytest.mark.parametrize("options", [("--worktree",), ("--land", "main", "--squash")])
+@pytest.mark.parametrize(
+    "options", [("--worktree",), ("--land", "main", "--squash", "--check", "test -d .")]
+)
 def test_the_judge_gets_the_combined_work_in_a_prepared_checkout(running, tmp_path, options):
     folder = clone(make_origin(tmp_path), "app")
     sh(folder, "echo installed >> .git/info/exclude")
@@ -84,10 +90,44 @@ def test_the_judge_gets_the_combined_work_in_a_prepared_checkout(running, tmp_pa
     goal = running.ok("create", "Both", "--breakdown", "--judge", "--acceptance", "a and b")["id"]
     words = ("work", "--until-empty", *options, "--setup", "touch installed", "--no-sandbox")
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache"), "SET_UP": "installed"}
+    variables["PROMPTS"] = str(tmp_path / "prompts")
     done = running.run(
         *words, "--agent", "custom", "--", "sh", "-c", AGENT, cwd=folder, **variables
     )
     shown = running.run("show", goal).stdout
     assert "goal      met" in shown and "Both files are there" in shown, (done, shown)
     assert "the goal is met" in done.stdout + done.stderr
+    prompts = (tmp_path / "prompts").read_text()
+    assert prompts.count("check passes: `test -d .`") == 2 * ("--land" in options)
     assert "goals" in running.run("report").stdout
+
+
+@pytest.mark.full
+@pytest.mark.integration
+def test_a_judge_needs_the_landed_work_but_not_its_original_commits(running, tmp_path):
+    origin = make_origin(tmp_path)
+    folder, stale = clone(origin, "app"), clone(origin, "stale")
+    running.ok("breakdown", "approval", "off")
+    goal = running.ok("create", "Both", "--breakdown", "--judge")["id"]
+
+    def work(where, agent, *options):
+        variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache"), "SET_UP": "a"}
+        words = ("work", *options, "--no-sandbox", "--agent", "custom", "--", "sh", "-c", agent)
+        done = running.run(*words, cwd=where, PROMPTS=str(tmp_path / "prompts"), **variables)
+        assert done.returncode == 0, done
+
+    work(folder, AGENT.replace("MET:", "QUESTION:"), "--until-empty", "--land", "main")
+    running.ok("answer", goal, "Go on")
+    client = SimpleNamespace(call=lambda name, arguments: call(running, name, **arguments))
+    workspace = GoalWorkspace(SharedFolder(stale), stale)
+    with pytest.raises(Abort, match="without commit") as stop:
+        workspace.prepare(Assignment(running.ok("show", goal), 1, client))
+    assert stop.value.report.outcome is Outcome.DEFERRED
+
+    squashed = sh(
+        origin, "git commit-tree -m All -p $(git rev-list --max-parents=0 main) main^{tree}"
+    )
+    sh(origin, f"git update-ref refs/heads/main {squashed.strip()}")
+    work(stale, AGENT, "--until-empty", "--land", "main")
+    judgement = running.ok("show", goal)["judgement"]
+    assert (judgement["verdict"], judgement["commit"]) == ("met", squashed.strip())
