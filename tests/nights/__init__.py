@@ -9,4 +9,5 @@ first, and then a calm period in which all work must finish.
 processes, `nodes` the mesh, and `seams` the places at which a command meets the scripted world:
 `programs`, `people`, `forge` and `faults`. `invariants` judges the night.
 `reviews` adds an agent that reviews, and judges the check that comes before a wait.
+`goals` adds a goal, with its planner and judge.
 """

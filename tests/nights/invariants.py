@@ -115,7 +115,11 @@ class Judge:
         """Return once the faults are over and all work has finished."""
         night, calm_s = self.night, 0
         await self._look()
-        while night.faults_left or any(it["stage"] not in _ENDED for it in self.shown.values()):
+        while (
+            night.faults_left
+            or night.goal.is_open
+            or any(it["stage"] not in _ENDED for it in self.shown.values())
+        ):
             await trio.sleep(5)
             calm_s += 0 if night.faults_left else 5
             await self._look()
@@ -135,7 +139,12 @@ class Judge:
         night = self.night
         hosts = [machine.host for machine in night.machines if machine.host.calls]
         is_connected = len(hosts) == len(night.machines) and not night.network.partitions
-        for task in night.tasks if hosts else ():
+        if hosts:
+            await night.goal.look(hosts[0])
+        # The other node may not have heard of a goal's subtasks.
+        for task in list(night.tasks) if hosts else ():
+            if hosts[0] is not night.machines[0].host and night.tasks[task] not in night.planned:
+                continue
             last = self.shown.get(task)
             if last is None or last["stage"] not in _ENDED or not night.faults_left:
                 view = self.shown[task] = await hosts[0].do("show", node=task)

@@ -26,6 +26,7 @@ from tests.mesh.worker.git.projects import ENVIRONMENT
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
+from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
 from tests.nights.nodes import Network
 from tests.nights.people import People
@@ -93,6 +94,7 @@ class Night:
         self._time = trio.testing.MockClock(autojump_threshold=0)
         self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
+        self.goal = Goal(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.reviews = Reviews(self)
         self.machines = [
@@ -178,6 +180,7 @@ class Night:
             ids[task.title], self.tasks[made["id"]] = made["id"], task
             self.log("night", str(task))
         await self.reviews.add_gates(host)
+        await self.goal.state(host)
 
     # -- processes ------------------------------------------------------------------------------
 

@@ -127,6 +127,7 @@ class Agent:
     async def run(self, program):
         night, ills = self.night, program.machine.ills
         key = program.machine.name, program.environment["MESH_TASK_ID"]
+        night.goal.adopt(program)
         task = night.tasks.get(key[1])
         self.at_fault.discard(key)
         night.log(key[0], f"agent starts {key[1]}")
@@ -146,6 +147,9 @@ class Agent:
         if ills["hung_agent"]:
             self.at_fault.add(key)
             await trio.sleep_forever()
+        if (answer := await night.goal.answer(program)) is not None:
+            self._answer(program, answer)
+            return 0
         await (self._work(program, task) if task else self._repair(program))
         if task and self._has_flaw(task, "fails"):
             self.at_fault.add(key)

@@ -71,3 +71,15 @@ def test_a_broken_invariant_is_named_before_the_trace(tmp_path, monkeypatch):
         Violation, match=r"(?s)^only a task's own fault.*agent starts t\d.*Repeat it"
     ):
         Night(0, tmp_path, [], route="push", agent=None).run()
+
+
+@pytest.mark.full
+def test_a_judge_on_a_stale_checkout_is_noticed(tmp_path, monkeypatch):
+    def stale_tip(_workspace, repository, _client):
+        return repository.resolve("HEAD"), True
+
+    monkeypatch.setattr("mesh.worker.agents.goal_workspace.GoalWorkspace._tip", stale_tip)
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
+    night.goal.is_drawn, night.goal.is_judged, night.goal.flaws = True, True, set()
+    with pytest.raises(Violation, match="a met goal has a verdict on the work that landed"):
+        night.run()
