@@ -29,7 +29,9 @@ def demo(folder: Path, **variables: str) -> str:
     return run.stdout
 
 
-def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_a_kill_and_a_gap(tmp_path: Path) -> None:
+def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_a_kill_and_a_gap(
+    tmp_path: Path,
+) -> None:
     output = demo(tmp_path)
     for text in (
         "SCRIPTED",

@@ -21,6 +21,7 @@ from mesh.worker.forge.protocol import (
     Rules,
     Verdict,
 )
+from mesh.worker.git.leftovers import CONFLICTS_LOCK
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.landing.merge import Merger
 from mesh.worker.protocols import Client
@@ -152,7 +153,7 @@ class Evidence:
             return seen
         tip = self.server.fetch(client)
         if pull.may_conflict and self.server.repository.has(pull.head):
-            with closing(self.open_merger()) as merger:
+            with self.server.repository.lock(CONFLICTS_LOCK), closing(self.open_merger()) as merger:
                 merge = merger.merge(tip, pull.head)
             seen = evolve(seen, conflicts=merge if isinstance(merge, list) else ())
         return evolve(seen, target_jobs=self.forge.jobs(tip)) if seen.ci == "failed" else seen

@@ -11,7 +11,7 @@ import hashlib
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +26,9 @@ from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 from mesh.worker.watchdog import delete_folder
 
+#: The locks under which check folders are used: by turns, and by a writer that seeks conflicts.
+LANDING_LOCK: Final = "landing"
+CONFLICTS_LOCK: Final = "conflicts"
 _TASK: Final = re.compile(rf"[a-z2-7]{{{ID_CHARACTERS}}}")
 _ENDED: Final = ("done", "cancelled", "failed")
 
@@ -71,8 +74,8 @@ def remove_checks(repository: Repository) -> None:
     for _, folder in _registered(repository):
         is_landers = _is_landers(folder) and not repository.setting("mesh.keep")
         if is_landers or folder.parent.name.startswith(THROWAWAY):
-            lock = "landing" if is_landers else folder.parent.name
-            with suppress(Busy), repository.lock(lock, wait=False):
+            locks = (LANDING_LOCK, CONFLICTS_LOCK) if is_landers else (folder.parent.name,)
+            with suppress(Busy), _holding(repository, *locks):
                 Worktree(repository, folder).remove()
                 with suppress(OSError):
                     folder.parent.rmdir()
@@ -80,8 +83,16 @@ def remove_checks(repository: Repository) -> None:
     stem = checks_stem(repository)
     for folder in stem.parent.glob(f"{stem.name}-*") if stem else ():
         if not repository.setting("mesh.keep"):
-            with suppress(Busy), repository.lock("landing", wait=False):
+            with suppress(Busy), _holding(repository, LANDING_LOCK, CONFLICTS_LOCK):
                 delete_folder(folder)
+
+
+@contextmanager
+def _holding(repository: Repository, *locks: str) -> Iterator[None]:
+    with ExitStack() as held:
+        for lock in locks:
+            held.enter_context(repository.lock(lock, wait=False))
+        yield
 
 
 def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None:

@@ -18,6 +18,7 @@ from attrs import define, field
 
 from mesh.core.errors import Conflict, MeshError
 from mesh.worker.backoff import Backoff
+from mesh.worker.git.leftovers import LANDING_LOCK
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Busy, Repository
@@ -133,7 +134,7 @@ class Lander:
         queue, recheck = self.queue(client), self._due_recheck(client)
         if recheck is None and self._next(queue, {}, set()) is None:
             return queue
-        with suppress(Busy), self.repository.lock("landing", wait=False), ExitStack() as stack:
+        with suppress(Busy), self.repository.lock(LANDING_LOCK, wait=False), ExitStack() as stack:
             mergers = [stack.enter_context(closing(self.open_merger(n))) for n in range(self.jobs)]
             pool = stack.enter_context(closing(Pool(self.shell.clock)))
             self._dispatch(client, pool, mergers[::-1], recheck, upkeep)

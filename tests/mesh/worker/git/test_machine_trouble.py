@@ -13,6 +13,7 @@ import pytest
 from mesh.core.errors import Unavailable
 from mesh.features.files.storage import FileStorage
 from mesh.worker.git import process, references
+from mesh.worker.git.leftovers import CONFLICTS_LOCK, LANDING_LOCK
 from mesh.worker.git.preparation import THROWAWAY, throwaway
 from mesh.worker.git.process import Git, Result
 from mesh.worker.git.remote import Offline
@@ -230,8 +231,9 @@ def test_check_folders_are_removed_unless_they_are_in_use_or_kept(worker, tmp_pa
     shutil.rmtree(vanished.parent)
     with ExitStack() as resources:
         used = resources.enter_context(throwaway(repository, "HEAD")).folder
-        with repository.lock("landing"):
-            member.workspace.tidy(member.client)
+        for lock in (LANDING_LOCK, CONFLICTS_LOCK):
+            with repository.lock(lock):
+                member.workspace.tidy(member.client)
         assert set(repository.worktrees()) == {member.clone, used, landers}
     member.workspace.tidy(member.client)
     assert landers.exists() is keeps and not left.parent.exists()
