@@ -29,7 +29,7 @@ def demo(folder: Path, **variables: str) -> str:
     return run.stdout
 
 
-def test_the_demo_takes_a_goal_through_a_rejection_a_conflict_a_kill_and_a_gap(
+def test_the_demo_meets_a_rejection_a_conflict_a_kill_and_a_gap(
     tmp_path: Path,
 ) -> None:
     output = demo(tmp_path)
