@@ -102,7 +102,9 @@ def test_two_writers_in_a_partition_duplicate_nothing(team):
 
 
 @pytest.mark.timeout(1_200)
-@pytest.mark.parametrize("count", [1, pytest.param(50, marks=pytest.mark.bench)])
+@pytest.mark.parametrize(
+    "count", [1, *(pytest.param(n, marks=pytest.mark.bench) for n in (10, 50))]
+)
 def test_unchanged_pull_requests_cost_almost_nothing(team, monkeypatch, count):
     site, worker = team.site, team.worker(poll_s=30, label="mesh")
     site.page_size, site.rules.approvals, site.validates = 100, 1, False
@@ -124,6 +126,9 @@ def watch_for_an_hour(team, worker):
 
         def now(self):
             return time.monotonic() + self.passed_s
+
+        def sleep(self, duration_s):
+            self.passed_s += duration_s
 
         def wall(self):
             return time.time() + self.passed_s
