@@ -22,8 +22,9 @@ CALM_S_MAX = 2_400
 SILENT_S_MAX = 20
 #: How long a node may be wrong about whether a lander runs.
 LIVENESS_S_MAX = 70
-#: After the last landing, the workers get this long to tidy up.
-TIDY_S_MAX = 180
+#: After the last landing, the workers get this long to tidy up. A worker leaves a server that has
+#: hung alone for 240 s, and its sweeps are by then as far apart.
+TIDY_S_MAX = 600
 _ENDED = {"done", "cancelled"}
 #: These writes mostly repeat what the node knows, so a kill after them would show little.
 _ROUTINE = {"worker_claim", "forge_writer", "lander_unpublished"}
