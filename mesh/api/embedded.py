@@ -218,7 +218,8 @@ async def _serving(node: Node) -> AsyncIterator[None]:
         await server.serve(node, listener, stop, on_down=_refuse_to_stop)
         stopped.set()
 
-    with server.bind_socket(node.home) as listener:
+    # An error in the block is the program's, and no crash of the node.
+    with server.bind_socket(node.home, outlasts_errors=False) as listener:
         async with BackgroundTasks() as background:
             background.group.start_soon(run)
             yield

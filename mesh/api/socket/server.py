@@ -39,14 +39,14 @@ _BACKLOG: Final = 1_024
 
 
 @contextmanager
-def bind_socket(home: Home) -> Iterator[socket.socket]:
+def bind_socket(home: Home, *, outlasts_errors: bool = True) -> Iterator[socket.socket]:
     """
     Bind the node's Unix socket with mode 0600, and remove it when the block ends.
 
-    After an error it stays, as after a kill, which is how `mesh health` knows of a crash.
+    If it *outlasts_errors*, it stays as after a kill, which is how `mesh health` knows of a crash.
     The caller must hold the lock on *home*. Raises StorageError if the socket cannot be created.
     """
-    with _bound(home.prepare_socket_folder(), outlasts_errors=True) as listener:
+    with _bound(home.prepare_socket_folder(), outlasts_errors=outlasts_errors) as listener:
         yield listener
 
 

@@ -84,7 +84,7 @@ def test_a_command_that_lacks_space_is_believed_if_the_disk_is_full(
     nodes, connect, tmp_path, monkeypatch, *, free, stage
 ):
     task = nodes.client().new("Big", set=[["max_retries", 0]])
-    disk = SimpleNamespace(disk_usage=lambda _: SimpleNamespace(free=free))
+    disk = SimpleNamespace(disk_usage=lambda _: SimpleNamespace(free=free, total=10**10))
     monkeypatch.setattr(machine, "shutil", disk)
     work(connect(), tmp_path, "sh", "-c", "echo No space left on device; exit 1")
     assert nodes.client().stage(task) == stage
