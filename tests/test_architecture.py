@@ -42,6 +42,7 @@ def files_of_the_project() -> list[Path]:
 # The rules, over the whole tree.
 
 
+@pytest.mark.full
 def test_the_walk_sees_every_package() -> None:
     assert set(rules.PACKAGES) - {"crdt"} <= set(modules())
     assert "tests.test_architecture" in modules()

@@ -88,6 +88,7 @@ def _is_call(span: str) -> bool:
     return re.match(r"mesh\s+[a-z]", span) is not None
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_every_command_that_a_page_names_exists(page: Path) -> None:
     real = set(commands(mesh)) | groups(mesh)

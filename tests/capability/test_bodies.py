@@ -89,6 +89,7 @@ def test_body_round_trips(name: str, data: st.DataObject) -> None:
     assert decode(body.encode()) == body
 
 
+@pytest.mark.full
 @bodies
 @given(data=st.data())
 def test_corrupt_bodies_raise_only_form_errors(name: str, data: st.DataObject) -> None:

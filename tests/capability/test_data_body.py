@@ -40,6 +40,7 @@ bodies = st.builds(
 )
 
 
+@pytest.mark.full
 @given(bodies, st.lists(st.lists(anything, max_size=4).map(tuple), max_size=3))
 def test_shared_parsed_ops_are_identical(data: Data, odd: list[Value]) -> None:
     data = evolve(data, ops=(*data.ops, *odd))
@@ -56,6 +57,7 @@ def test_ops_round_trip(listed: list[Op]) -> None:
     assert [parse_op(data, index) for index in range(len(listed))] == listed
 
 
+@pytest.mark.full
 @given(damaged(bodies.map(encode_data)))
 def test_corrupt_bodies_raise_only_form_errors(raw: bytes) -> None:
     with contextlib.suppress(FormError):
@@ -70,6 +72,7 @@ def test_arbitrary_value_decodes_to_an_op_or_none(value: Value) -> None:
     assert parse_op(evolve(EMPTY, ops=(value,)), 0) is None
 
 
+@pytest.mark.full
 @given(st.integers(0, 20), st.lists(anything, max_size=8))
 def test_arbitrary_fields_decode_to_an_op_or_none(code: int, rest: list[Value]) -> None:
     parse(code, 0, 0, (), *rest)

@@ -290,6 +290,7 @@ def test_end_is_recomputed_only_for_cited_grants() -> None:
     assert ends.cached_end(ann.author) is None
 
 
+@pytest.mark.full
 @given(st.data())
 def test_incremental_end_matches_a_full_recomputation(data: st.DataObject) -> None:
     """Grants become valid and invalid in any order while the log grows."""

@@ -218,6 +218,7 @@ def test_arbitrary_text_raises_only_ticket_errors(words: str) -> None:
             decode_ticket(text)
 
 
+@pytest.mark.full
 @given(st.lists(anything, min_size=8, max_size=8))
 def test_arbitrary_payload_raises_only_ticket_errors(fields: list[Any]) -> None:
     with contextlib.suppress(TicketError):

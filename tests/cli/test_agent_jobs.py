@@ -12,6 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 
 #: An agent that claims a task, records a decision, fails, records the fix, resumes, and hangs.
@@ -31,6 +33,7 @@ time.sleep(60)
 """
 
 
+@pytest.mark.full
 def test_another_machine_resumes_the_task_of_a_killed_agent(
     running: Machine, machine: Callable[[str], Machine], tmp_path: Path
 ) -> None:
@@ -90,6 +93,7 @@ class Reader:
         return done.stdout
 
 
+@pytest.mark.full
 def test_ten_jobs_complete_using_only_prime_output(running: Machine) -> None:
     for title in ("Draw", "Write", "Print"):
         running.ok("create", title)

@@ -269,6 +269,7 @@ def test_repeated_import_creates_no_duplicates(shared: Machine) -> None:
 HEAVY = "{'trio', 'hypercorn', 'starlette', 'zeroconf', 'nacl'}"
 
 
+@pytest.mark.full
 def test_a_client_command_loads_no_event_loop_and_no_server(running: Machine) -> None:
     program = (
         "import sys, atexit\n"

@@ -10,6 +10,7 @@ from tests.cli.machine import Machine
 pytestmark = pytest.mark.integration
 
 
+@pytest.mark.full
 def test_commands_of_other_trackers(running):
     def text(*arguments, **options):
         run = running.run(*arguments, **options)

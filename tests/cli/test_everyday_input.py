@@ -21,6 +21,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Machine]:
     created.end()
 
 
+@pytest.mark.full
 def test_task_accepts_a_multiword_title_and_a_date(node: Machine) -> None:
     created = node.ok(
         *("create", "Plan", "--kind", "Task", "-p", "P1", "--set", "due=2026-12-24"),

@@ -87,6 +87,7 @@ def test_a_file_survives_its_author_and_a_corrupted_copy(
     assert not (old.home / "blobs").exists()
 
 
+@pytest.mark.full
 def test_a_running_task_is_followed_from_another_machine(
     author: Machine, join: Callable[..., Machine], tmp_path: Path
 ) -> None:

@@ -55,6 +55,7 @@ def assert_prompt(attempt: Callable[[], float]) -> None:
     assert took[-1] <= END_S_MAX, took
 
 
+@pytest.mark.full
 def test_interrupt_stops_a_foreground_node(founded: Machine) -> None:
     def attempt() -> float:
         node = begin(founded.home, "up", "--foreground", *LOOPBACK_ONLY)
@@ -68,6 +69,7 @@ def test_interrupt_stops_a_foreground_node(founded: Machine) -> None:
     assert founded.ok("down")["was_running"] is False
 
 
+@pytest.mark.full
 def test_interrupt_stops_a_foreground_node_with_a_watcher(founded: Machine) -> None:
     """A stop must not wait for a stream, which never ends by itself."""
 
@@ -255,6 +257,7 @@ def test_interrupted_json_output_is_one_document(founded: Machine) -> None:
     assert json.loads(run.stdout)["error"]["message"] == "interrupted"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(
     ("name", "code"), [("list", 0), ("status", 0), ("doctor", 1), ("create", 0)]
 )

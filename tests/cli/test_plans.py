@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from mesh.features.coding_agents.hook_formats import files_of
 from mesh.operations.specs.memory import TOOLS
 from tests.cli.commands.test_git import Git, git, repository
@@ -52,6 +54,7 @@ def test_an_edit_outside_of_the_plan_is_refused_by_every_agents_hook(
         assert "plan_violation" not in run.stdout
 
 
+@pytest.mark.full
 def test_commit_outside_the_plan_is_refused_and_a_bypass_is_caught_at_done(
     running: Machine, repository: Path, git: Git
 ) -> None:

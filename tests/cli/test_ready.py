@@ -51,6 +51,7 @@ def startable(issues: dict[str, dict[str, Any]]) -> set[str]:
     return {name for name in issues if is_open(name)} - waiting
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("name", ["small", "medium"])
 def test_ready_tasks_match_the_export(founded: Machine, name: str) -> None:
     path = TRACKERS / f"{name}.jsonl"

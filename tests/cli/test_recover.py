@@ -39,6 +39,7 @@ def titles(machine: Machine) -> set[str]:
     return {item["title"] for item in machine.ok("list")}
 
 
+@pytest.mark.full
 def test_stolen_founder_key_is_superseded(
     founded_by_anna: tuple[Machine, Machine, Machine, str],
 ) -> None:
@@ -67,6 +68,7 @@ def test_stolen_founder_key_is_superseded(
     assert f"mesh adopt {carl.ok('status')['node_id'][:8]}" in shown
 
 
+@pytest.mark.full
 def test_member_joining_after_a_takeover_sees_the_same_state(
     founded_by_anna: tuple[Machine, Machine, Machine, str], machine: Named
 ) -> None:
@@ -86,6 +88,7 @@ def test_member_joining_after_a_takeover_sees_the_same_state(
     assert ben.ok("status")["state_hash"] in states
 
 
+@pytest.mark.full
 def test_another_steward_continues_without_the_founder(
     founded_by_anna: tuple[Machine, Machine, Machine, str], machine: Named
 ) -> None:
@@ -100,6 +103,7 @@ def test_another_steward_continues_without_the_founder(
     dora.ok("join", "--name", "dora", *LOOPBACK_ONLY, MESH_TICKET=ben.ok("invite")["ticket"])
 
 
+@pytest.mark.full
 def test_late_writes_of_a_recovered_founder_are_reissued(
     founded_by_anna: tuple[Machine, Machine, Machine, str],
 ) -> None:

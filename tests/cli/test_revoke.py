@@ -23,6 +23,7 @@ def two(machine: Callable[[str], Machine]) -> tuple[Machine, Machine]:
     return anna, carl
 
 
+@pytest.mark.full
 def test_one_command_revokes_a_node(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     node = carl.ok("create", "Before")["id"]
@@ -77,6 +78,7 @@ def test_unknown_member_cannot_be_revoked(founded: Machine, whom: str, code: int
     founded.fails(code, "revoke", whom, "--yes")
 
 
+@pytest.mark.full
 def test_adopt_restores_honest_writes(two: tuple[Machine, Machine]) -> None:
     anna, carl = two
     plan, other = (anna.ok("create", title)["id"] for title in ("Plan", "Other"))

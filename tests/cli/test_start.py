@@ -52,6 +52,7 @@ def test_invalid_options_file_is_reported(founded: Machine) -> None:
     started(founded, "--reset", *LOOPBACK_ONLY)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("has_run", [False, True])
 def test_join_replaces_a_mesh_that_is_still_empty(
     running: Machine, machine: Make, has_run: bool
@@ -76,6 +77,7 @@ def test_unusable_ticket_replaces_nothing(running: Machine, machine: Make) -> No
     assert two.ok("status")["mesh_id"] == before
 
 
+@pytest.mark.full
 def test_permanently_gone_peer_is_removed_from_the_list(running: Machine, machine: Make) -> None:
     two = machine("two")
     two.ok("join", running.ok("invite")["ticket"], "--name", "old", *LOOPBACK_ONLY)
@@ -94,6 +96,7 @@ def test_permanently_gone_peer_is_removed_from_the_list(running: Machine, machin
     assert [peer["name"] for peer in running.ok("peers")] == ["old"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("form", ["lines", "json", "with standard error"])
 def test_of_several_tickets_in_a_file_a_free_one_is_used(
     running: Machine, machine: Make, form: str

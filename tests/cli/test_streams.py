@@ -100,6 +100,7 @@ def test_prompt_starts_on_a_new_line_after_an_interrupt() -> None:
     os.close(far)
 
 
+@pytest.mark.full
 def test_node_stopped_in_a_terminal_reports_it_on_a_new_line(
     founded: Machine,
 ) -> None:

@@ -125,6 +125,7 @@ async def frozen(home: Path, node: Node) -> AsyncIterator[None]:
             await child.wait()
 
 
+@pytest.mark.full
 async def test_frozen_connected_peer_delays_no_write(tmp_path: Path) -> None:
     home = found_mesh(tmp_path / "a")
     async with open_node(home, listen=LOOPBACK, mdns=False) as node:

@@ -1,5 +1,6 @@
 """A causal context against the plain set of its dots."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -10,6 +11,7 @@ dots = st.builds(Dot, st.sampled_from([b"x", b"y"]), st.integers(1, 6))
 sets = st.frozensets(dots)
 
 
+@pytest.mark.full
 @LONG
 @given(sets, sets, dots)
 def test_a_context_is_a_set_of_dots(a: frozenset[Dot], b: frozenset[Dot], dot: Dot) -> None:
@@ -23,6 +25,7 @@ def test_a_context_is_a_set_of_dots(a: frozenset[Dot], b: frozenset[Dot], dot: D
     assert (one == two) == (a == b)
 
 
+@pytest.mark.full
 @LONG
 @given(sets)
 def test_encoding_is_compact(members: frozenset[Dot]) -> None:
@@ -32,6 +35,7 @@ def test_encoding_is_compact(members: frozenset[Dot]) -> None:
         assert dot.counter > context.vector.get(dot.replica, 0) + 1
 
 
+@pytest.mark.full
 @LONG
 @given(sets, st.sampled_from([b"x", b"y", b"z"]))
 def test_the_next_dot_is_above_all_of_its_replica(members: frozenset[Dot], replica: bytes) -> None:

@@ -44,6 +44,7 @@ def nested(depth: int) -> Value:
     return value
 
 
+@pytest.mark.full
 @LONG
 @given(values)
 def test_decode_inverts_encode(value: Value) -> None:
@@ -53,6 +54,7 @@ def test_decode_inverts_encode(value: Value) -> None:
     assert encode(decoded) == data
 
 
+@pytest.mark.full
 @LONG
 @given(st.binary(max_size=60) | st.lists(values, max_size=4).map(msgpack.packb))
 def test_decodable_bytes_are_canonical(data: bytes) -> None:
@@ -75,6 +77,7 @@ def test_changed_byte_raises_only_codec_errors(value: Value, draw: st.DataObject
     assert encode(decoded) == bytes(data)
 
 
+@pytest.mark.full
 @BOUNDED
 @given(values)
 def test_every_truncation_is_refused(value: Value) -> None:
@@ -89,6 +92,7 @@ def test_lists_and_tuples_encode_alike_and_decode_as_tuples() -> None:
     assert decode(encode([1, [2]]), size_max=9) == (1, (2,))
 
 
+@pytest.mark.full
 @given(st.lists(values, min_size=1, max_size=4))
 def test_first_item_decodes_without_the_rest(items: list[Value]) -> None:
     assert (decode_first(encode(items)),) == decode(encode(items[:1]), size_max=SIZE_MAX)
@@ -270,6 +274,7 @@ def test_hostile_headers_cost_little_memory(data: bytes) -> None:
     assert peak < 64 * len(data) + 300_000
 
 
+@pytest.mark.full
 @BOUNDED
 @given(st.lists(values, min_size=1, max_size=5), st.binary(min_size=1, max_size=3))
 def test_slow_path_agrees_with_fast_path(items: list[Value], salt: bytes) -> None:
@@ -279,6 +284,7 @@ def test_slow_path_agrees_with_fast_path(items: list[Value], salt: bytes) -> Non
     assert decode(data, size_max=SIZE_MAX) == value
 
 
+@pytest.mark.full
 @LONG
 @given(values)
 def test_header_scan_finds_the_end_of_every_value(value: Value) -> None:

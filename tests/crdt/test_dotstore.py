@@ -1,5 +1,6 @@
 """Dot stores against their definition, over arbitrary stores and contexts."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,6 +16,7 @@ sets = st.frozensets(dots)
 cells = st.dictionaries(dots, st.sampled_from([b"\x01", b"\x02"]))
 
 
+@pytest.mark.full
 @LONG
 @given(sets, sets, sets, sets)
 def test_a_dot_covered_and_absent_was_removed(
@@ -31,6 +33,7 @@ def test_a_dot_covered_and_absent_was_removed(
     )
 
 
+@pytest.mark.full
 @LONG
 @given(sets, sets, sets, sets)
 def test_order_and_delta_follow_from_join(
@@ -43,6 +46,7 @@ def test_order_and_delta_follow_from_join(
     assert two.join(one.delta_since(two)) == one.join(two)
 
 
+@pytest.mark.full
 @LONG
 @given(cells, sets, cells, sets)
 def test_duplicate_dot_still_converges(
@@ -58,6 +62,7 @@ def test_duplicate_dot_still_converges(
     assert one.leq(two) == (joined == two)
 
 
+@pytest.mark.full
 @LONG
 @given(cells, sets)
 def test_only_restricts(a: dict[Dot, bytes], kept: frozenset[Dot]) -> None:

@@ -35,6 +35,7 @@ def test_maximum_timestamp_is_valid() -> None:
     assert Clock(last=STAMP_MAX).reserve(0, ahead_ms=0) == STAMP_MAX
 
 
+@pytest.mark.full
 @LONG
 @given(st.lists(walls | stamps.map(lambda stamp: -stamp), max_size=30))
 def test_ticks_exceed_everything_before(steps: list[int]) -> None:
@@ -62,6 +63,7 @@ def test_a_wall_clock_set_back_does_not_matter() -> None:
     assert clock.tick(-5) == first + 1
 
 
+@pytest.mark.full
 @LONG
 @given(st.lists(st.lists(walls, max_size=6), min_size=1, max_size=6))
 def test_restarts_from_the_greatest_own_stamp_never_repeat(lives: list[list[int]]) -> None:
@@ -73,6 +75,7 @@ def test_restarts_from_the_greatest_own_stamp_never_repeat(lives: list[list[int]
     assert given_out == sorted(set(given_out))
 
 
+@pytest.mark.full
 @LONG
 @given(st.lists(st.lists(walls, max_size=6), min_size=1, max_size=6), st.integers(1, 2000))
 def test_restarts_from_a_reservation_never_repeat(lives: list[list[int]], ahead_ms: int) -> None:

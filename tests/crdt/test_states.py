@@ -35,6 +35,7 @@ def damaged(value, data):
     return (*value[:at], *part, *value[at + 1 :])
 
 
+@pytest.mark.full
 @every_lattice
 @BOUNDED
 @given(data=st.data())

@@ -87,6 +87,7 @@ def move_lists(draw: st.DrawFn) -> list[Move]:
     ]
 
 
+@pytest.mark.full
 @LONG
 @given(birth_maps(), move_lists(), st.data())
 def test_every_interleaving_equals_sort_and_replay(
@@ -136,6 +137,7 @@ def test_every_interleaving_equals_sort_and_replay(
         )
 
 
+@pytest.mark.full
 @BOUNDED
 @given(birth_maps(), move_lists(), st.integers(0, 2**32))
 def test_replicas_with_the_same_operations_agree(
@@ -156,6 +158,7 @@ def test_replicas_with_the_same_operations_agree(
     assert list(at_once.moves()) == list(one_by_one.moves())
 
 
+@pytest.mark.full
 @BOUNDED
 @given(birth_maps(), move_lists(), st.integers(0, 2**32))
 def test_deep_tree_matches_the_oracle(

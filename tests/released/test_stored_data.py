@@ -104,6 +104,7 @@ def test_home_gives_the_released_results(tmp_path, facts, release):
     assert differences(comparable(expected), comparable(results)) == []
 
 
+@pytest.mark.full
 def test_replaying_the_log_gives_the_released_state(tmp_path, release):
     with closing(sqlite3.connect(tmp_path / "home/mesh.db")) as database, database:
         assert database.execute("DELETE FROM snapshot").rowcount
@@ -123,6 +124,7 @@ def test_encrypted_backup_restores_the_released_state(tmp_path, facts):
     assert perform(home, "status", {})["state_hash"] == facts[name]
 
 
+@pytest.mark.full
 def test_backup_of_a_mesh_with_peers_restores_unsent_writes_after_recovery(tmp_path, facts):
     home = tmp_path / "restored"
     assert restore_home(tmp_path / "plain.backup", home, facts["now_ms"]).waits
@@ -135,6 +137,7 @@ def test_backup_of_a_mesh_with_peers_restores_unsent_writes_after_recovery(tmp_p
     assert contents(home) == contents(tmp_path / "home")
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("release", SINCE_0_2)
 @pytest.mark.parametrize("source", ["home", "plain.backup"])
 def test_every_file_is_intact(tmp_path, facts, source):

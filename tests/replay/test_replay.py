@@ -112,6 +112,7 @@ def inputs_of(record: Path) -> list[object]:
     return [frame[3] for frame in frames(record / INPUTS) if frame[0] == "input"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("nodes", [2, 3])
 async def test_recorded_run_replays_identically(tmp_path: Path, nodes: int) -> None:
     runs = await run_together(tmp_path, nodes=nodes)

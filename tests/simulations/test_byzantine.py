@@ -96,6 +96,7 @@ def test_each_byzantine_fault_takes_effect_and_harms_no_honest_host(kind: str) -
         assert refusals(world) > 0
 
 
+@pytest.mark.full
 def test_honest_hosts_keep_writing_during_a_flood() -> None:
     result, _ = cached_attack("floods")
     calm = simulate(Plan(seed=5, nodes=5, minutes=1, strikes=()))
@@ -103,6 +104,7 @@ def test_honest_hosts_keep_writing_during_a_flood() -> None:
     assert result.entries > calm.entries / 2
 
 
+@pytest.mark.full
 def test_an_attacker_survives_the_garbage_of_another() -> None:
     _, world = run_attack("lies")
     attacker = attacker_of(world)
@@ -112,6 +114,7 @@ def test_an_attacker_survives_the_garbage_of_another() -> None:
     assert attacker.filters["lies"](7, reply) == reply
 
 
+@pytest.mark.full
 def test_several_kinds_at_once_are_survived() -> None:
     result, world = cached_attack("forks_data", "forks_authority", "lies", "replays", "future")
     assert result.violations == ()
@@ -119,6 +122,7 @@ def test_several_kinds_at_once_are_survived() -> None:
     assert len(result.faults) >= 5
 
 
+@pytest.mark.full
 def test_fork_proof_reaches_all_hosts_and_ends_the_authors_log() -> None:
     _, world = cached_attack("forks_data")
     author = world.hosts[ATTACKER].signer.public
@@ -142,6 +146,7 @@ def test_same_seed_gives_the_same_byzantine_behaviour() -> None:
     assert run_attack("garbage")[0] == run_attack("garbage")[0]
 
 
+@pytest.mark.full
 def test_founder_and_majority_stay_honest() -> None:
     strikes = tuple(Strike(SECOND_US, 20 * SECOND_US, "replays", (n,)) for n in range(6))
     worlds: list[World] = []
@@ -155,6 +160,7 @@ def test_founder_and_majority_stay_honest() -> None:
     assert [host.number for host in worlds[0].hosts if not host.is_honest] == [1, 2]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("nodes", [3, 6])
 def test_the_scenario_schedules_all_attacks_at_any_size(nodes: int) -> None:
     result = simulate(plan_of("byzantine", nodes=nodes, minutes=0.6))
@@ -179,6 +185,7 @@ def test_all_attacks_occur_with_the_scenario_defaults() -> None:
         assert set(result.faults) == set(KINDS)
 
 
+@pytest.mark.full
 def test_attacks_continue_while_their_victims_are_down() -> None:
     kills = tuple(
         Strike(at_s * SECOND_US, 8 * SECOND_US, "kill", (host,))

@@ -143,6 +143,7 @@ def test_each_change_is_reported_after_its_commit_and_a_creation_only_once() -> 
         checker.emitted(host, events)
 
 
+@pytest.mark.full
 def test_registers_are_compared_among_hosts_that_kept_their_disks(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

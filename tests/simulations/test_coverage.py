@@ -1,5 +1,6 @@
 """Fault-by-checker coverage: how it is counted, and that ineffective faults do not count."""
 
+import pytest
 from attrs import define
 
 from simulations.checkers import CHECKERS, Checker
@@ -37,6 +38,7 @@ def test_tallies_are_summed_and_low_coverage_is_reported() -> None:
     assert found == {"cut × counting": 1, "step × counting": 0}
 
 
+@pytest.mark.full
 def test_every_checker_runs_after_a_kill() -> None:
     strike = Strike(20 * SECOND_US, 5 * SECOND_US, "kill", (1,))
     load = Load(agents=3, work_s=5.0)

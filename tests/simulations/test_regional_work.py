@@ -20,6 +20,7 @@ def small(name: str) -> Plan:
     return evolve(plan, load=evolve(plan.load, regional_agents=10, tasks=tasks))
 
 
+@pytest.mark.full
 def test_an_idle_region_helps_and_the_work_finishes_sooner() -> None:
     helps, stays = simulate(small("eu_helps")), simulate(small("eu_stays_home"))
     assert helps.violations == stays.violations == ()
@@ -35,6 +36,7 @@ def test_an_idle_region_helps_and_the_work_finishes_sooner() -> None:
 CUTS_MS = (*range(30_000, 30_300, 30), *range(30_500, 110_500, 8_000))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("at_ms", CUTS_MS)
 def test_partition_costs_at_most_one_extra_start_and_loses_no_task(at_ms: int) -> None:
     cut = Strike(at_ms * 1_000, 90 * SECOND_US, "halves", (2,))
@@ -46,6 +48,7 @@ def test_partition_costs_at_most_one_extra_start_and_loses_no_task(at_ms: int) -
     assert sum(result.worked.values()) == 12
 
 
+@pytest.mark.full
 def test_all_take_part_when_idle_agents_want_the_tasks_of_one_region() -> None:
     plan = plan_of("steal_race", nodes=3, minutes=3.0)
     load = evolve(plan.load, regional_agents=5, tasks=(("us-east", 20),))
@@ -57,6 +60,7 @@ def test_all_take_part_when_idle_agents_want_the_tasks_of_one_region() -> None:
     assert result.makespan_s < 0.5 * result.at_home_s
 
 
+@pytest.mark.full
 def test_a_simulation_reports_the_time_with_and_without_help() -> None:
     output = format_result(attempt(small("eu_helps")))
     assert "by region: eu for us-east 5, us-east for us-east 10, us-west for us-west 10;" in output

@@ -39,6 +39,7 @@ def test_page_loads_no_external_resources(written: tuple[Path, list[Result]]) ->
     assert text.count("<svg") == 7
 
 
+@pytest.mark.full
 def test_metering_does_not_affect_the_run(written: tuple[Path, list[Result]]) -> None:
     data = json.loads((written[0] / "report.json").read_text())
     assert data["run"]["result"]["trace_hash"] == written[1][0].trace_hash
@@ -69,6 +70,7 @@ def test_the_same_run_gives_the_same_page(
         assert machine.sub("", first) == machine.sub("", second)
 
 
+@pytest.mark.full
 def test_initial_entries_are_not_counted_as_transmitted() -> None:
     run = measure(Plan(nodes=6, minutes=0.3, strikes=()))
     entries, founding = run.result.entries, 1 + 5
@@ -85,6 +87,7 @@ def test_page_shows_traffic_per_host(written: tuple[Path, list[Result]]) -> None
     assert f"max {messages[-1]:,}<" in text
 
 
+@pytest.mark.full
 def test_single_run_is_measured_while_it_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +105,7 @@ def test_single_run_is_measured_while_it_runs(
     assert calls == [plan]
 
 
+@pytest.mark.full
 def test_text_from_a_run_is_escaped(tmp_path: Path) -> None:
     run = measure(Plan(nodes=2, minutes=0.1, strikes=()))
     write(tmp_path, run, [evolve(run.result, violations=("<b>x</b>",))])
@@ -130,6 +134,7 @@ def test_link_flapping_between_samples_is_not_shown_as_healthy() -> None:
     assert run.meters.samples[-1].reach == [0, 0]
 
 
+@pytest.mark.full
 def test_byzantine_hosts_are_excluded_from_the_metrics() -> None:
     strike = Strike(SECOND_US, 50 * SECOND_US, "withholds", (1,))
     run = measure(Plan(nodes=4, minutes=1, strikes=(strike,)))
@@ -146,6 +151,7 @@ def test_regional_fault_names_its_hosts(tmp_path: Path) -> None:
     assert "n2, n5" in (tmp_path / "report.html").read_text()
 
 
+@pytest.mark.full
 def test_a_violation_shows_its_seed_and_later_faults_are_not_charted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -161,6 +167,7 @@ def test_a_violation_shows_its_seed_and_later_faults_are_not_charted(
     assert "pause × 0" in text and "kill × 0" not in text
 
 
+@pytest.mark.full
 def test_run_reports_how_long_hosts_diverged() -> None:
     strike = Strike(10 * SECOND_US, 30 * SECOND_US, "isolated", (0,))
     result = simulate(Plan(nodes=4, minutes=1, strikes=(strike,)))

@@ -38,6 +38,7 @@ def test_a_task_that_is_not_done_fails_the_run() -> None:
         check_outcome(settled_world(2, seed=0), 1)
 
 
+@pytest.mark.full
 def test_chart_includes_each_run() -> None:
     charts = pytest.importorskip("simulations.report.charts")
     runs = [

@@ -100,6 +100,7 @@ def test_faults_are_random_or_explicit() -> None:
         planned("--regions eu,mars")
 
 
+@pytest.mark.full
 def test_region_link_expands_to_all_links_between_the_regions() -> None:
     plan = Plan(seed=1, nodes=4, minutes=0.5, regions=("eu", "us-west"))
     partitioned = simulate(_cut(plan, (0, 1, 2, 3)))

@@ -51,6 +51,7 @@ def unlinked_hosts(world: World, count: int) -> tuple[Host, ...]:
     )
 
 
+@pytest.mark.full
 def test_unconnected_voters_decide_within_a_second(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in LIMITS.items():
         monkeypatch.setattr(views, name, value)

@@ -16,6 +16,7 @@ print(simulate(Plan(seed=3, nodes=4, minutes=0.5, all_kinds=True)).trace_hash)
 """
 
 
+@pytest.mark.full
 def test_the_same_seed_gives_the_same_trace() -> None:
     plan = Plan(seed=3, nodes=4, minutes=0.5)
     assert simulate(plan) == simulate(plan)

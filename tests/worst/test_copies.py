@@ -183,6 +183,7 @@ async def test_recovery_waits_for_the_member_with_later_entries(tmp_path: Path) 
             assert alpha.replica.forked() == []
 
 
+@pytest.mark.full
 async def test_operator_can_accept_confirmation_from_one_member(tmp_path: Path) -> None:
     a, b, _ = await pair(tmp_path, "b", "c")
     copy_home(b, tmp_path / "backup")

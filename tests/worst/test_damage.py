@@ -160,6 +160,7 @@ async def test_unreplicated_entries_survive_nearby_corruption(tmp_path: Path) ->
         assert alpha.replica.forked() == []
 
 
+@pytest.mark.full
 async def test_corruption_anywhere_is_reported_or_harmless(tmp_path: Path) -> None:
     """Random bit flips give the same state, or an error that names the file and the remedy."""
     _, b = await pair(tmp_path, count=8)
@@ -244,6 +245,7 @@ async def test_last_surviving_node_resumes(tmp_path: Path) -> None:
     assert repair_home(Home(a)).reason == ""
 
 
+@pytest.mark.full
 def test_home_may_have_any_name(tmp_path: Path) -> None:
     """Characters that are special in a URI must not make `mesh doctor` open another file."""
     folder = tmp_path / "homes"

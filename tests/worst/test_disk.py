@@ -144,6 +144,7 @@ SLOW_ITERATIONS = 20
 BLOCKED_S = 30
 
 
+@pytest.mark.full
 async def test_slow_fsync_does_not_stall_heartbeats(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -226,6 +227,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("junk", [b"", b"\0" * 5_000, os.urandom(9_000)])
 async def test_power_loss_keeps_what_was_acknowledged(tmp_path: Path, junk: bytes) -> None:
     """All bytes after the last acknowledged sync are lost or replaced by garbage."""

@@ -67,6 +67,7 @@ async def wait_for_reissue(node: Node, *peers: Node) -> None:
     await converge(node, *peers)
 
 
+@pytest.mark.full
 async def test_writes_of_a_duplicated_home_are_reissued_under_a_new_key(tmp_path: Path) -> None:
     a, c, b, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha, up(c, alpha) as gamma:
@@ -125,6 +126,7 @@ async def test_loose_writes_keep_their_timestamps_and_others_get_new_ones(tmp_pa
             assert alpha.replica.forked() == []
 
 
+@pytest.mark.full
 async def test_rekey_waits_for_every_member_before_reissuing_stranded_writes(
     tmp_path: Path,
 ) -> None:
@@ -188,6 +190,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_sent", [True, False])
 async def test_future_dated_log_is_ended_and_reissued(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_sent: bool
@@ -225,6 +228,7 @@ async def test_future_dated_log_is_ended_and_reissued(
         assert alpha.replica.state_hash() == before
 
 
+@pytest.mark.full
 async def test_interrupted_rekey_is_completed(tmp_path: Path) -> None:
     a, _, _, copy = await duplicated_home(tmp_path)
     async with up(a) as alpha:
@@ -246,6 +250,7 @@ async def test_interrupted_rekey_is_completed(tmp_path: Path) -> None:
         await converge(alpha, other)
 
 
+@pytest.mark.full
 async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     a, b = await pair(tmp_path)
     names = [f"off {number}" for number in range(12)]
@@ -269,6 +274,7 @@ async def test_interrupted_steps_resume(tmp_path: Path, monkeypatch: pytest.Monk
             assert alpha.replica.forked() == []
 
 
+@pytest.mark.full
 async def test_key_replaced_twice_is_not_awaited(tmp_path: Path) -> None:
     """The first of the two new keys never connected to a peer, and never will."""
     a, b = await pair(tmp_path)

@@ -22,6 +22,7 @@ from tests.worst.test_copies import blocked
 from tests.worst.test_rekey import count, total, wait_for_reissue
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("stop", [0, 5])
 async def test_home_restored_to_before_the_reissue_does_not_reissue_twice(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop: int

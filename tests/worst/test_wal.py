@@ -115,6 +115,7 @@ def test_sqlite_silently_loses_commits_without_the_check(
     assert left < COMMITS
 
 
+@pytest.mark.full
 def test_repaired_copy_has_every_commit(tmp_path: Path, killed: tuple[bytes, bytes]) -> None:
     source = random.Random(11)
     for _ in range(20):

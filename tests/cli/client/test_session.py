@@ -43,6 +43,7 @@ def agent(machine: Machine) -> Iterator[subprocess.Popen[str]]:
             process.kill()
 
 
+@pytest.mark.full
 def test_agents_get_separate_sessions_and_a_dead_agents_claim_is_released(running: Machine) -> None:
     running.ok("create", "one")
     running.ok("create", "other")
@@ -59,6 +60,7 @@ def test_agents_get_separate_sessions_and_a_dead_agents_claim_is_released(runnin
         assert free["title"] in {"one", "other"}
 
 
+@pytest.mark.full
 def test_next_command_detects_a_dead_session_without_a_node(founded: Machine) -> None:
     founded.ok("create", "one")
     with agent(founded):

@@ -34,6 +34,7 @@ def test_edited_document_has_the_new_value(old: Any, new: Any, form: dict[str, A
     assert json.dumps(edited, sort_keys=True) == json.dumps(new, sort_keys=True)
 
 
+@pytest.mark.full
 @given(st.dictionaries(st.text(max_size=3), VALUES, min_size=1), VALUES, st.sampled_from(FORMS[:3]))
 def test_adding_then_removing_restores_the_document(
     old: dict[str, Any], more: Any, form: dict[str, Any]

@@ -40,6 +40,7 @@ def titles(machine: Machine) -> list[str]:
     return [row["title"] for row in machine.ok("list")]
 
 
+@pytest.mark.full
 def test_disk_has_no_plaintext_and_the_passphrase_unlocks_it(
     machine: Machine, tmp_path: Path
 ) -> None:
@@ -76,6 +77,7 @@ def test_mistyped_home_is_reported_before_the_passphrase_prompt(tmp_path: Path) 
         assert Machine(tmp_path / "typo").fails(3, "encryption", verb)["code"] == "no_home"
 
 
+@pytest.mark.full
 def test_existing_home_is_encrypted_locked_and_given_a_new_passphrase(
     machine: Machine, tmp_path: Path
 ) -> None:
@@ -103,6 +105,7 @@ def test_existing_home_is_encrypted_locked_and_given_a_new_passphrase(
     assert titles(other) == ["Kept"] and other.ok("encryption", "lock")["state"] == "locked"
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("step", ["_copy", "shutil.rmtree"])
 def test_home_survives_a_kill_during_encryption(machine: Machine, step: str) -> None:
     machine.ok("init", "--name", "acme")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 
 
@@ -18,6 +20,7 @@ def test_everything_is_printed_with_a_node_and_without_one(founded: Machine) -> 
     assert founded.ok("export", "--format", "md")["text"] == "- acme\n  - [ ] =1+1\n"
 
 
+@pytest.mark.full
 def test_a_file_gets_utf_8_and_no_formula_in_any_locale(founded: Machine) -> None:
     founded.is_forked = False
     founded.ok("batch", json.dumps([{"title": "Łódź", "description": "  =1+1"}]))

@@ -52,6 +52,7 @@ def git(repository: Path) -> Git:
     return run
 
 
+@pytest.mark.full
 def test_a_failing_check_is_one_task_until_it_passes(
     running: Machine, repository: Path, git: Git
 ) -> None:
@@ -76,6 +77,7 @@ def test_a_failing_check_is_one_task_until_it_passes(
     assert commit == f"{git('rev-parse', 'HEAD').stdout[:12]} Buy ink"
 
 
+@pytest.mark.full
 def test_existing_hook_is_chained_and_restored(
     running: Machine, repository: Path, git: Git
 ) -> None:
@@ -95,6 +97,7 @@ def test_existing_hook_is_chained_and_restored(
     assert (hooks / "pre-commit").read_text() == "#!/bin/sh\necho pre-commit >> ran\n"
 
 
+@pytest.mark.full
 def test_commit_succeeds_without_the_mesh(founded: Machine, repository: Path, git: Git) -> None:
     founded.ok("install-hooks", "--", "./check", cwd=repository)
     git("add", "check")
@@ -110,6 +113,7 @@ def script(path: Path, text: str) -> None:
     path.chmod(0o755)
 
 
+@pytest.mark.full
 @pytest.mark.integration
 def test_hooks_of_a_manager_keep_their_names_and_folder(
     founded: Machine, repository: Path, git: Git

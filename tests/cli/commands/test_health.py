@@ -63,6 +63,7 @@ def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     assert first.startswith("mesh,node=acme uptime_seconds=") and "agent=ada\\ at\\ acme" in last
 
 
+@pytest.mark.full
 def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Path) -> None:
     file = tmp_path / "alerts"
     founded.ok("up", *LOOPBACK_ONLY)

@@ -12,6 +12,7 @@ from mesh.core.errors import Precondition
 from tests.cli.machine import Machine
 
 
+@pytest.mark.full
 def test_task_file_migrates_completely_and_refuses_further_work(
     founded: Machine, tmp_path: Path
 ) -> None:

@@ -86,6 +86,7 @@ def test_only_allowlisted_commands_are_started(running: Machine) -> None:
     running.fails(3, "spawn", "--", "no-such-program")
 
 
+@pytest.mark.full
 def test_stopping_a_process_ends_its_descendants(ready: Machine, tmp_path: Path) -> None:
     # One child leaves the process group, and one ignores SIGTERM.
     script = "setsid sleep 600 & trap '' TERM; sleep 601 & echo $! > pids; wait"

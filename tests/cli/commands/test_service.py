@@ -95,6 +95,7 @@ def test_launchd_job_has_the_same_settings(tmp_path: Path) -> None:
     assert settings["ProgramArguments"][-4:] == ["--home", str(tmp_path), "up", "--foreground"]
 
 
+@pytest.mark.full
 def test_node_notifies_ready_watchdog_and_stopping(founded: Machine, tmp_path: Path) -> None:
     address = tmp_path / "notify"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:

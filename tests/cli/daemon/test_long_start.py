@@ -58,6 +58,7 @@ def test_command_and_service_manager_get_progress_and_the_next_start_is_fast(
     assert start_and_kill() == []
 
 
+@pytest.mark.full
 def test_command_without_a_node_shows_progress(
     unsaved: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

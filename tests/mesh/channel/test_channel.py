@@ -133,6 +133,7 @@ def test_output_is_bounded_and_usable_again_once_taken() -> None:
     assert events == [Message(bytes(MESSAGE_BYTES_MAX))] * count + [Closed("enough")]
 
 
+@pytest.mark.full
 def test_ping_is_refused_when_output_is_full() -> None:
     left, _ = open_pair()
     with pytest.raises(OutputFull):
@@ -341,6 +342,7 @@ def conversation() -> tuple[bytes, bytes, list[ChannelEvent], list[ChannelEvent]
 TO_RIGHT, TO_LEFT, LEFT_EVENTS, RIGHT_EVENTS = conversation()
 
 
+@pytest.mark.full
 @given(st.lists(st.one_of(st.integers(0, 40), st.integers(0, 70_000)), max_size=40))
 def test_events_do_not_depend_on_how_the_stream_is_cut(sizes: list[int]) -> None:
     # The keys are fixed, so a channel fed with a recording is the channel of the conversation.

@@ -133,6 +133,7 @@ def _reconnect(count: int, monkeypatch: pytest.MonkeyPatch) -> None:
     assert meter.most_deferred == 0
 
 
+@pytest.mark.full
 def test_resync_after_days(monkeypatch: pytest.MonkeyPatch) -> None:
     _reconnect(FEW, monkeypatch)
 

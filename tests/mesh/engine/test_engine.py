@@ -202,6 +202,7 @@ def check_bounded(ann: Host, link: int) -> None:
                 raise AssertionError(f"invalid input led to {effect}")
 
 
+@pytest.mark.full
 @settings(max_examples=60)
 @given(data=st.data())
 def test_invalid_member_input_at_most_closes_its_link(data: st.DataObject) -> None:

@@ -73,6 +73,7 @@ def run(make: Callable[[], Scene], choose: Callable[[int], Iterable[int]] = even
     return len(seen)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("make", SCENES)
 def test_replicas_converge_to_the_specified_state(make: Callable[[], Scene]) -> None:
     assert run(make) > FEW // 3

@@ -69,6 +69,7 @@ def test_full_peer_is_temporarily_dialled_last() -> None:
     assert not target.is_full(NOW_MS + FULL_MS)
 
 
+@pytest.mark.full
 def test_link_limit_is_never_exceeded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Covers a simultaneous start, and reconnection after half of the nodes crash."""
     for name in SMALL.keys() & vars(views).keys():

@@ -99,6 +99,7 @@ def test_mesh_cost_with_all_nodes_writing() -> None:
     assert not {"Get", "Entries"} & set(net.sent)
 
 
+@pytest.mark.full
 def test_mesh_cost_from_the_first_entry() -> None:
     # Includes forming every author's tree, with 10 entries each.
     net = network(15, MESH15)
@@ -115,6 +116,7 @@ def test_on_a_full_mesh_every_entry_takes_one_hop_and_is_sent_once() -> None:
     assert costs.haves <= 14 * HAVE_LINKS_MAX * len(entries)
 
 
+@pytest.mark.full
 def test_cost_with_fifty_nodes_and_ten_writers() -> None:
     edges = random_graph(50, 6, 1)
     net = network(50, edges)
@@ -190,6 +192,7 @@ def test_healed_partition_forms_one_tree() -> None:
     assert costs.ratio <= 1.10
 
 
+@pytest.mark.full
 def test_cost_under_churn() -> None:
     # One node in twenty fails in each second, and is back after two.
     net = network(15, MESH15)

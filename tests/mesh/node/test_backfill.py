@@ -51,6 +51,7 @@ def some_task(node: Node) -> bytes:
     return next(at for at, record in store.worknodes.items() if record.creates)
 
 
+@pytest.mark.full
 async def test_member_works_while_the_log_is_backfilled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -90,6 +91,7 @@ async def test_member_works_while_the_log_is_backfilled(
         assert store.check() == []
 
 
+@pytest.mark.full
 async def test_false_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

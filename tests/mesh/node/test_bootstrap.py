@@ -62,6 +62,7 @@ def in_log(node: Node, event: str) -> bool:
     return event in node.home.log_path.read_text()
 
 
+@pytest.mark.full
 async def test_bootstrapped_member_works_immediately_and_verifies_the_log(tmp_path: Path) -> None:
     async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
@@ -250,6 +251,7 @@ with store.in_bulk():
     assert "database: ok" in output and "--repair" not in output
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("falsify", [falsify_log, falsify_early_signature, falsify_bytes])
 async def test_false_bootstrap_log_is_discarded_but_own_entries_are_kept(
     tmp_path: Path, falsify: object

@@ -12,6 +12,7 @@ from mesh.replica.bootstrap import sender
 from tests.mesh.features.members import mesh_of, until
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("is_current_version", [True, False])
 async def test_new_member_reads_and_reopens_an_evicted_task(
     tmp_path, monkeypatch, is_current_version

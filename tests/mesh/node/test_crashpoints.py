@@ -84,6 +84,7 @@ def test_acknowledged_writes_survive_and_uncommitted_ones_do_not(
     assert on_disk == committed
 
 
+@pytest.mark.full
 def test_without_a_setting_nothing_is_armed(tmp_path: Path) -> None:
     assert run(tmp_path, "") == (0, [1, 2, 3, 4, 5], 5)
     assert not crashpoints.is_armed

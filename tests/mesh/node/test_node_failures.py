@@ -152,6 +152,7 @@ async def test_a_stranger_with_a_key_of_its_own_gets_nothing(tmp_path: Path) -> 
         assert sum(len(item.data) for item in stranger.all(Received)) < 4096
 
 
+@pytest.mark.full
 def test_the_writer_runs_without_a_crash_point(tmp_path: Path) -> None:
     home = founded(tmp_path / "a")
     done = subprocess.run(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
 from attrs import define, field
 from hypothesis import given
 from hypothesis import strategies as st
@@ -115,6 +116,7 @@ class Members:
             assert (observable_state(node), node.replica.pending.rows) == before
 
 
+@pytest.mark.full
 @given(st.integers(0, 1 << 32))
 def test_members_converge_after_any_history(number: int) -> None:
     random = Random(number)

@@ -18,6 +18,7 @@ from tests.mesh.replica.scenario import Scenario
 seeds = st.integers(0, 1 << 32)
 
 
+@pytest.mark.full
 @given(seeds)
 def test_every_order_gives_the_specified_state(number: int) -> None:
     generated = history(number)
@@ -31,6 +32,7 @@ def test_every_order_gives_the_specified_state(number: int) -> None:
         check_against(oracle_of(generated, node), node)
 
 
+@pytest.mark.full
 @given(seeds)
 def test_a_restart_at_any_time_changes_nothing(number: int) -> None:
     generated = history(number)

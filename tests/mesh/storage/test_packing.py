@@ -24,6 +24,7 @@ from mesh.storage.packing import (
 VALUES = st.sampled_from([1, True, 0, False, "a", b"", None, (1,), (True,), ("status",)])
 
 
+@pytest.mark.full
 @given(
     st.integers(1, 2**40),
     st.lists(st.tuples(st.integers(1, 3), st.sampled_from("ab"), VALUES), max_size=9),

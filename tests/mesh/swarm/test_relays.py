@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
 from attrs import define, field
 
 from mesh.swarm.heartbeats import MISSED_MIN, Beat
@@ -46,6 +47,7 @@ def unheard_s(world: World) -> float:
     return max(heard.last_heard_s(key, now) or 0.0 for heard, now in beats for key in keys)
 
 
+@pytest.mark.full
 def test_full_mesh_delivers_each_heartbeat_once() -> None:
     world = beating(12)
     world.watch.add(said := Said(world))

@@ -335,6 +335,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.full
 @given(json_values)
 def test_json_without_fractions_round_trips(document: object) -> None:
     value = from_json(document)

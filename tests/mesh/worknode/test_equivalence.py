@@ -192,6 +192,7 @@ def values_of(state):
     return {field: value for field, (value, _) in lattice_contents(state)}
 
 
+@pytest.mark.full
 @given(seeds)
 def test_replica_equals_the_join_after_every_batch(seed):
     cluster, random = Cluster(), Random(seed)
@@ -205,6 +206,7 @@ def test_replica_equals_the_join_after_every_batch(seed):
     assert len(hashes) == 1
 
 
+@pytest.mark.full
 @given(seeds)
 def test_join_ignores_order_duplication_and_grouping(seed):
     random = Random(seed)
@@ -215,6 +217,7 @@ def test_join_ignores_order_duplication_and_grouping(seed):
     assert reduce(Fields.join, groups, Fields()) == state_of(entries)
 
 
+@pytest.mark.full
 @given(seeds)
 def test_snapshots_restarts_and_rebuilds_apply_nothing_twice(seed):
     cluster, random = Cluster(), Random(seed)
@@ -232,6 +235,7 @@ def test_snapshots_restarts_and_rebuilds_apply_nothing_twice(seed):
     cluster.check(node, state_of(entries))
 
 
+@pytest.mark.full
 @given(seeds)
 def test_concurrent_local_writes_match_the_lattice_mutators(seed):
     cluster, random = Cluster(), Random(seed)

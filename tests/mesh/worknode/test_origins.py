@@ -182,6 +182,7 @@ def test_far_below_all_scopes_a_walk_ends_where_the_naive_one_does(seed: int) ->
         assert result == naive(origins, queried, frozenset(stops.nodes))
 
 
+@pytest.mark.full
 def test_a_long_chain_is_not_walked_for_each_set_of_scopes() -> None:
     """Regression: each grant with its own scopes cost 100 ms below a chain of 100,000 items."""
     depth, grants = 20_000, 200

@@ -346,6 +346,7 @@ HISTORIES = st.lists(ACTIONS, max_size=12).map(
 )
 
 
+@pytest.mark.full
 @given(HISTORIES, st.randoms(use_true_random=False))
 def test_replicas_agree_on_task_state_in_any_order(history: list[Action], random: Random) -> None:
     order = list(range(len(history)))

@@ -95,6 +95,7 @@ async def test_deals_add_up_by_stage(tmp_path: Path) -> None:
         assert result == {"proposal": {"count": 2, "value": {"EUR": "20.0"}}}
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("mode", ["legacy", "auto"])
 async def test_official_mcp_client_calls_tools(tmp_path: Path, mode: str) -> None:
     # Imported here because only this test needs them, and they are slow to load.

@@ -304,6 +304,7 @@ def test_a_file_works_without_an_event_loop(tmp_path: Path) -> None:
         assert [task.status for task in mesh.list()] == ["completed", "pending"]
 
 
+@pytest.mark.full
 async def test_task_of_a_dead_process_is_offered_again(tmp_path: Path) -> None:
     async with connect(f"sqlite:{tmp_path / 'tasks.db'}", session="ana") as mesh:
         task = await mesh.create("x")

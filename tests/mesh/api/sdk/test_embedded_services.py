@@ -34,6 +34,7 @@ async def eventually(condition):
             await trio.sleep(0.02)
 
 
+@pytest.mark.full
 async def test_trigger_fires(home):
     async with embedded(home) as node:
         await node.ask("trigger_add", type="event", when="priority = 0", create="fired")
@@ -45,6 +46,7 @@ async def test_trigger_fires(home):
         await eventually(has_fired)
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("programs", [False, True])
 async def test_trigger_starts_a_program_only_on_request(home, caplog, programs):
     (home / "config.toml").write_text(f"programs = [{json.dumps(sys.executable)}]")

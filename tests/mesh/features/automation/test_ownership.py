@@ -122,6 +122,7 @@ async def test_restoring_it_from_the_trash_does_not_restart_it(
         assert started == {"resumed"}
 
 
+@pytest.mark.full
 async def test_a_chain_that_fans_out_is_rate_limited(tmp_path: Path, clock: Clock) -> None:
     async with mesh_of(tmp_path) as members:
         anna, names = members.anna, "abcd"

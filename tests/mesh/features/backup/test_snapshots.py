@@ -16,6 +16,7 @@ from mesh.worknode.store import PROGRESS
 from tests.mesh.node.test_node import create, founded
 
 
+@pytest.mark.full
 @pytest.mark.parametrize(("pause", "saved"), [(0, 600), (10**9, 300)])
 async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, pause: int, saved: int
@@ -32,6 +33,7 @@ async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
         assert node.replica.snapshot_n == saved
 
 
+@pytest.mark.full
 async def test_a_periodic_snapshot_keeps_progress_reports_out_of_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -51,6 +51,7 @@ async def test_notes_on_the_work_come_first(tmp_path: Path) -> None:
         assert questions == ["Near?", "Far 8?", "Far 7?", "Far 6?"]
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("letter", ["word ", "abcdef ", "ä", "漢", "🎉", "0x3f ", "\n# x\u202e "])
 async def test_output_length_is_bounded(tmp_path: Path, letter: str) -> None:
     async with single_node(tmp_path) as mesh:

@@ -90,6 +90,7 @@ def count_calls(monkeypatch):
     return counts
 
 
+@pytest.mark.full
 async def test_thirty_logs_cost_two_entries_and_two_transfers(tmp_path, monkeypatch):
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")

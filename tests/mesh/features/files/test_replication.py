@@ -42,6 +42,7 @@ async def replicating(*members: Member) -> AsyncIterator[None]:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.full
 async def test_a_file_is_read_after_its_author_has_gone(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
@@ -86,6 +87,7 @@ async def test_an_unreachable_file_names_its_holders(tmp_path: Path) -> None:
             await read(ben, file)
 
 
+@pytest.mark.full
 async def test_corrupted_copies_are_fetched_again(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, ben, cleo = mesh.anna, await mesh.join("ben"), await mesh.join("cleo")
@@ -160,6 +162,7 @@ async def test_deleted_and_expired_files_leave_every_node(
             await read(ben, old)
 
 
+@pytest.mark.full
 async def test_members_that_cannot_keep_a_copy_are_passed_over(tmp_path: Path) -> None:
     async with mesh_of(tmp_path) as mesh:
         anna, observer = mesh.anna, await mesh.join("observer", role="observer")

@@ -41,6 +41,7 @@ def test_a_second_import_writes_nothing() -> None:
     assert node.replica.state_hash() == before
 
 
+@pytest.mark.full
 def test_interrupted_import_is_finished_by_the_next() -> None:
     data = sample_tracker(issues=30)
     reference = a_node()

@@ -69,6 +69,7 @@ def expected() -> dict[str, dict[str, int]]:
     return wanted
 
 
+@pytest.mark.full
 @pytest.mark.skipif(not STORES.is_dir(), reason=f"no sample stores of Claude Flow in {STORES}")
 def test_every_sample_imports_its_expected_counts_idempotently() -> None:
     wanted = expected() | {

@@ -51,6 +51,7 @@ async def import_beads(context: Context, data: bytes) -> Any:
     return await perform(context, OPERATIONS["import_beads"], args)
 
 
+@pytest.mark.full
 def test_plan_without_changes_still_yields() -> None:
     """Without checkpoints, 10,000 unchanged issues would block heartbeats for a second."""
     node, data = a_node(), sample_tracker(issues=200)

@@ -63,6 +63,7 @@ async def test_a_removed_row_is_reported_whatever_its_title(tmp_path: Path) -> N
         assert (await import_text(member, "- a\n", "a.md"))["absent"] == ["re-run it"]
 
 
+@pytest.mark.full
 async def test_the_tree_and_the_backlog_have_the_order_of_the_file(tmp_path: Path) -> None:
     titles = [f"Step {number}" for number in range(300)]
     async with offline_member(tmp_path / "a") as member:

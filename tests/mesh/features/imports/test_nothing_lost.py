@@ -197,6 +197,7 @@ def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.full
 @pytest.mark.integration
 # Each example starts two nodes, so shrinking would take minutes.
 @settings(max_examples=min(100, settings().max_examples // 8), deadline=None, phases=NO_SHRINKING)

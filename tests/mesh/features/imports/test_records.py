@@ -171,6 +171,7 @@ keys = st.sampled_from(
 )
 
 
+@pytest.mark.full
 @given(st.dictionaries(keys, documents))
 @settings(max_examples=100, deadline=None)
 def test_no_line_stops_an_import(document: dict[str, Any]) -> None:

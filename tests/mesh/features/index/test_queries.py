@@ -133,6 +133,7 @@ def resolved(member: Member, path: str) -> object:
         return error.message
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(2))
 async def test_queries_match_a_scan_of_the_store(
     tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch

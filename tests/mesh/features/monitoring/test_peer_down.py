@@ -35,6 +35,7 @@ def _count_logged(node: Node, event: str) -> int:
     return node.home.log_path.read_text().count(f'"{event}"')
 
 
+@pytest.mark.full
 @pytest.mark.usefixtures("_short_timeouts")
 async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> None:
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
@@ -68,6 +69,7 @@ async def test_one_peer_reports_the_outage_and_the_recovery(tmp_path: Path) -> N
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.full
 async def test_alert_clears_after_the_reporting_node_restarts(tmp_path: Path) -> None:
     options: dict[str, Any] = {"listen": LOOPBACK, "mdns": False, "beat_s": 0.2}
     async with open_node(founded(tmp_path / "a"), **options) as first:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -117,6 +118,7 @@ async def test_a_member_is_still_listed_after_its_link_has_closed(tmp_path: Path
         assert beat["last_heard_s"] >= 0
 
 
+@pytest.mark.full
 @given(st.dictionaries(st.integers(0, 7), st.frozensets(st.integers(0, 7), max_size=3)))
 def test_blocked_counts_match_a_search(waits: dict[Any, frozenset[Any]]) -> None:
     def dependants_of(task: int) -> set[int]:

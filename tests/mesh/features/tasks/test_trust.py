@@ -28,6 +28,7 @@ async def reason(member, task, **arguments):
     return (await member.do("why", node=task, **arguments))[0]["why"]
 
 
+@pytest.mark.full
 async def test_only_tasks_whose_instructions_trusted_members_wrote_are_offered(tmp_path):
     async with mesh_of(tmp_path) as members:
         anna, ben, carl = members.anna, await members.join("ben"), await members.join("carl")

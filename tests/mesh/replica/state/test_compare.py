@@ -31,6 +31,7 @@ def loaded(node: Node) -> EntryStore:
     )
 
 
+@pytest.mark.full
 @given(st.integers(0, 1 << 32), st.sampled_from((1, 3, paged_index.PAGE_ENTRIES)))
 def test_snapshot_restart_equals_full_replay(number: int, page: int) -> None:
     with pytest.MonkeyPatch.context() as patch:

@@ -120,6 +120,7 @@ def change_at_random(harness, tasks, random):
             harness.node.write(SetRegister(task, 0, "region", random.choice(["eu", None])))
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("seed", range(12))
 def test_eviction_between_writes_changes_no_answer(seed):
     random, harness = Random(seed), MemberHarness()

@@ -72,6 +72,7 @@ def observed(node: Node) -> tuple[object, ...]:
     return (*state, node.store.events(0, 9999))
 
 
+@pytest.mark.full
 @given(st.integers(0, 1 << 32))
 def test_bulk_apply_equals_individual_apply(number: int) -> None:
     mesh, entries = random_entries(Random(number))

@@ -48,6 +48,7 @@ def test_page_round_trips(facts: list[TableRow]) -> None:
     assert page.id(len(facts) - 1) == (len(facts) - 1).to_bytes(32)
 
 
+@pytest.mark.full
 @given(rows, st.integers(1, 120), st.binary(max_size=3))
 def test_arbitrary_bytes_are_refused_or_decode_completely(
     facts: list[TableRow], at: int, new: bytes

@@ -102,6 +102,7 @@ def test_nothing_is_written_when_nothing_changes() -> None:
     assert harness.node.replica.table.last == before
 
 
+@pytest.mark.full
 def test_large_groups_stay_below_the_size_of_an_entry() -> None:
     harness = MemberHarness()
     for at in range(6):
