@@ -170,7 +170,7 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
 
 
 def has_results(replica: Replica, goal: WorknodeId) -> bool:
-    """Return whether a subtask of a goal's breakdowns was done, or has failed for good."""
+    """Return whether a subtask of a goal's breakdowns was done, or is in the stage `failed`."""
     return replanning.was_replanned(replica, goal) or any(
         proposed_files(replica, task) is not None
         and replica.store.task_state(task).status == COMPLETED

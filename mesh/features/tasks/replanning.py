@@ -1,5 +1,5 @@
 """
-A second plan for a judged goal whose subtask has failed for good, before a person is asked.
+A second plan for a judged goal whose subtask has used its last attempt, before a person is asked.
 
 When nothing else of the goal can advance, the failed subtasks and those that wait for them are
 cancelled. The judge then sees their failures, and proposes others. That happens once for each goal.
@@ -40,7 +40,7 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
     todo = [task for task in subtasks if (row := backlog.row(task)) and row.status == FAILED]
     if not todo or not is_judged(store, goal) or was_replanned(replica, goal):
         return {}
-    doomed = dict.fromkeys(todo, "It failed for good, and went back to the planner.")
+    doomed = dict.fromkeys(todo, "It used its last attempt, and went back to the planner.")
     while todo:
         task = todo.pop()
         # Cancelling frees a task's dependants, and an exclusive task may have had its effects.
@@ -49,7 +49,7 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
             return {}
         for other in backlog.needed_by(task):
             if other not in doomed and (row := backlog.row(other)) and row.is_open:
-                doomed[other] = "It waited for a subtask that failed for good."
+                doomed[other] = "It waited for a subtask that used its last attempt."
                 todo.append(other)
     return doomed
 

@@ -131,6 +131,6 @@ class LandingJob:
             or (bool(may_land) and now_s < self._stall_deadline_s)
         )
 
-    def expect_anew(self) -> None:
+    def restart_expecting(self) -> None:
         """Forget for how long the queue has not moved. Any thread may call this."""
         self._queue = []

@@ -157,5 +157,5 @@ class GitSettings:
         workspace.protect = self.protect
         job = LandingJob(lander)
         if self.check and (agent or self.stack):
-            workspace.early_check = EarlyCheck(lander, to_writer is not None, job.expect_anew)
+            workspace.early_check = EarlyCheck(lander, to_writer is not None, job.restart_expecting)
         return workspace, job

@@ -151,7 +151,7 @@ class Srt(Wrapper):
             network["allowLocalPorts"] = [port, *(rule.port for rule in ports.listed(room))]
             network["allowLocalBinding"] = self.allows_binding
         else:
-            # A readable folder covers the writable ones in it, unless they are mounted anew.
+            # A readable folder covers the writable ones in it, unless they are mounted again.
             hidden += [path for path in write if not set(read).isdisjoint(path.parents)]
             # There it is all or nothing. The machine's sockets are in hidden folders.
             network["allowAllUnixSockets"] = True
