@@ -177,7 +177,7 @@ async def proposal_writes(
 ) -> tuple[list[WorknodeId], list[Write]]:
     """Validate the breakdown *text*; return its subtasks, and the writes that create them."""
     replica = context.node.replica
-    if not is_goal(replica.store.worknodes[goal]):
+    if not _is_goal(replica, goal):
         raise Precondition(
             f"task {short_id(replica, goal)} is not a goal, so it takes no breakdown",
             hint="add subtasks with `mesh batch`, or create a goal: mesh create TITLE --breakdown",
@@ -204,9 +204,15 @@ def _step(task: Subtask, inherited: dict[str, object]) -> Step:
     return Step(task.title, "task", task.ref, task.after, fields, parent=None, depth=0)
 
 
+def _is_goal(replica: Replica, item: WorknodeId) -> bool:
+    # The root has no record until something is written to it.
+    record = replica.store.worknodes.get(item)
+    return record is not None and is_goal(record)
+
+
 def require_breakdown(context: Context, task: WorknodeId) -> None:
     """Raise Precondition if an agent finishes a goal itself, and so skips the approval."""
-    if is_goal(context.node.replica.store.worknodes[task]) and is_agent(context):
+    if _is_goal(context.node.replica, task) and is_agent(context):
         raise Precondition(
             f"task {short_id(context.node.replica, task)} is a goal, which its subtasks complete",
             hint="propose subtasks in your final message, or with `mesh done --subtasks JSON`",

@@ -183,3 +183,9 @@ async def test_of_two_breakdowns_made_in_a_partition_one_remains(tmp_path: Path)
         await mesh.agree(anna, ben)
         await anna.do("review", node=goal, approve=True)
         assert sorted(await stages(anna, *proposed)) == ["cancelled"] * 2 + ["ready", "waiting"]
+
+
+async def test_the_root_of_a_new_mesh_is_refused_like_any_container(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        with pytest.raises(Precondition):
+            await mesh.anna.do("done", node="/")
