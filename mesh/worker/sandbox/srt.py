@@ -211,9 +211,10 @@ class _Cell(RoomCell):
         folders = [os.path.realpath(folder) for folder in os.get_exec_path() if folder[:1] == "/"]
         path = os.pathsep.join(f for f in folders if not any(map(Path(f).is_relative_to, writable)))
         if not sandbox.is_mac and (bubblewrap := shutil.which("bwrap", path=path)):
-            # If bubblewrap died of SIGTERM, the command would have no time to clean up.
+            # If bubblewrap died of SIGTERM, the command would have no time to clean up. It also
+            # dies with its parent, so this shell stays between it and the tool.
             script = own / f"bwrap-{name}"
-            script.write_text(f'#!/bin/sh\ntrap "" TERM; exec {shlex.quote(bubblewrap)} "$@"\n')
+            script.write_text(f'#!/bin/sh\ntrap "" TERM; {shlex.quote(bubblewrap)} "$@"; exit\n')
             script.chmod(0o700)
             settings["bwrapPath"] = str(script)
         (file := own / f"{name}.json").write_text(json.dumps(settings))

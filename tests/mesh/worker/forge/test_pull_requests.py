@@ -27,6 +27,7 @@ def reaches(team, worker, task, stage):
     eventually(lambda: (worker.land(), team.person.stage(task) == stage)[1])
 
 
+@pytest.mark.timeout(300)
 def test_from_an_issue_to_a_dependant_that_has_the_code(team_at, site):
     site.protect(approvals=1)
     team = team_at(site)

@@ -78,7 +78,7 @@ def test_the_git_directory_of_the_users_checkout_is_read_only(site):
 def test_a_stopped_command_can_clean_up_and_has_not_succeeded(site):
     site.use("srt")
     site.confine()
-    script, output = "trap 'touch cleaned; exit 1' TERM; echo up; sleep 100 & wait", []
+    script, output = "trap 'sleep 0.3; touch cleaned; exit 1' TERM; echo up; sleep 100 & wait", []
     with site.sandbox.cell(site.clone) as cell:
         argv, environment = cell.command(("sh", "-c", script), os.environ)
         process = SupervisedProcess(
