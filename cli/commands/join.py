@@ -156,13 +156,14 @@ def _join(
     app: App, ticket: str, name: str, options: Options, timeout_s: float, *, foreground: bool
 ) -> None:
     from capability.errors import CapabilityError  # noqa: PLC0415 - slow to import
+    from mesh.node.clock import wall_ms  # noqa: PLC0415 - as above
     from mesh.node.setup import prepare_join  # noqa: PLC0415 - as above
 
     home = app.home
     home_existed = home.exists
     existing = _existing_files(home.path)
     try:
-        prepared = prepare_join(home.path, ticket, name, time.time_ns() // 1_000_000)
+        prepared = prepare_join(home.path, ticket, name, wall_ms())
     except (CapabilityError, Denied, Precondition):
         if not home_existed:
             delete_node_files(home, existing)
