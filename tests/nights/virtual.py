@@ -9,6 +9,7 @@ one of them runs at a time, and trio's seeded scheduler decides the order.
 from __future__ import annotations
 
 import fcntl
+import gc
 import math
 import os
 import sys
@@ -16,6 +17,7 @@ import threading
 import traceback
 from contextlib import suppress
 from functools import partial
+from unittest.mock import patch
 
 import trio
 from attrs import define, field
@@ -140,10 +142,14 @@ class VirtualClock(Clock):
             self._running, os.environ = None, environment
 
     def close(self):
+        """End all threads, and finalize what they held, which would warn in some later test."""
         self._is_over = True
-        for thread in self._threads:
-            if thread.has_started:
-                self._give_turn(thread, (None, Killed()))
+        with patch.object(sys, "unraisablehook", lambda _: None):
+            while self._threads:
+                if (thread := self._threads.pop(0)).has_started:
+                    self._give_turn(thread, (None, Killed()))
+                thread.forget()
+            gc.collect()
 
 
 class Thread:
@@ -185,6 +191,9 @@ class Thread:
             stack = traceback.format_stack(sys._current_frames()[self._real.ident])
             raise TimeoutError(f"a thread blocks outside the clock:\n{''.join(stack)}")
         return self._request
+
+    def forget(self):
+        self._real = self._request = self._reply = self.error = None
 
     def ask(self, request):
         self._request = request
