@@ -93,6 +93,9 @@ class PlainRun:
     def follow_up(self, exit_code: int) -> Command | None:  # noqa: ARG002
         return None
 
+    def another_turn(self, text: str) -> Command | None:  # noqa: ARG002
+        return None
+
     def finish(self, exit_code: int) -> Report:
         if exit_code == 0:
             return Report(Outcome.DONE, self._stdout.text())

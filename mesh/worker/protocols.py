@@ -8,6 +8,7 @@ where it runs and what happens to the files afterwards. For each claimed task th
     run = driver.start(assignment, checkout)
     run.feed(...) and checkout.checkpoint()     while the command runs
     command = run.follow_up(exit_code)          if there is one, it runs in the same way
+    command = run.another_turn(text)            likewise, to tell the agent something more
     report = run.finish(exit_code)              after its whole process tree has ended
     report = checkout.finish(report)            whatever the outcome
 
@@ -219,6 +220,14 @@ class Run(Protocol):
         Return a further command for this attempt, now that the last one has exited; or None.
 
         It keeps the first one's environment. The worker skips it if the claim has ended.
+        """
+
+    def another_turn(self, text: str) -> Command | None:
+        """
+        Return the command that gives a coding agent *text*; None for a plain command.
+
+        The last command has exited or was terminated, and its outcome is discarded. Run the new
+        one like a `follow_up`, which is then asked for again.
         """
 
     def finish(self, exit_code: int) -> Report:

@@ -114,6 +114,7 @@ class Reported:
     run_ms: int | None = None
     agent: str | None = None
     agent_session: str | None = None
+    #: As the agent named it, or else as it was asked for. A worker's run has only one.
     model: str | None = None
     #: Whether the agent's answer was taken as done although it had no verdict.
     no_verdict: bool = False

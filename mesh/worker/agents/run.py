@@ -26,7 +26,7 @@ _LABEL_CHARACTERS_MAX: Final = 64
 #: Everything up to the end of the last line that reports an error. Usage hints follow it.
 _UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTALL | re.MULTILINE)
 _SENTENCE_END: Final = re.compile(r"[.!?。)\]`*\"]$")
-_REPEAT: Final = "{prompt}\n## Your last message\n\nYou have already run once, and wrote:\n\n{rest}"
+_REPEAT: Final = "## Your last message\n\nYou have already run once, and wrote:\n\n{answer}\n"
 
 
 @define
@@ -70,8 +70,12 @@ class AgentRun:
     _other_output: OutputEnds = field(factory=OutputEnds, init=False)
     _started_s: float = field(init=False)
     _retrying_since_s: float | None = field(default=None, init=False)
-    #: The transcript of the first turn, once the agent has been asked again.
+    #: The transcript of the turn before, while the agent is asked for what its answer lacked.
     _first: Transcript | None = field(default=None, init=False)
+    #: The texts of `another_turn`, which a new session needs besides the prompt.
+    _told: list[str] = field(factory=list, init=False)
+    #: Whether this turn continues a session, and can start anew if that is lost.
+    _may_start_anew: bool = field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._started_s = self.clock()
@@ -112,22 +116,61 @@ class AgentRun:
                 continue
             self._other_output.add(stream, f"{line}\n")
 
+    def another_turn(self, text: str) -> Command:
+        """
+        Return the command that gives the agent *text* in its session, however its last turn ended.
+
+        The new turn alone decides the outcome. Without a session, the whole prompt is repeated.
+        """
+        self._flush()
+        self._told.append(text)
+        self._first, session = None, self.transcript.session
+        if self.profile.resume is None or session is None:
+            return self._turn(self._whole_prompt(self.transcript.answer))
+        command, self._may_start_anew = self._turn(text, session), True
+        return command
+
     def follow_up(self, exit_code: int) -> Command | None:
-        """Return the command that asks the agent for what its answer lacks, the first time."""
+        """Return the command that replaces a lost session, or asks once for what is missing."""
         if self._first is not None:
             return None
-        first, profile, reading = self.transcript, self.profile, self._conclude(exit_code)
+        first, reading = self.transcript, self._conclude(exit_code)
+        if self._may_start_anew and self._has_lost_session(exit_code):
+            return self._turn(self._whole_prompt())
         if not isinstance(reading, Incomplete) or reading.reminder is None:
             return None
-        argv, prompt = self.command.argv, reading.reminder
-        if profile.resume is None:
-            prompt = _REPEAT.format(prompt=self.job.prompt, rest=f"{first.answer}\n\n{prompt}\n")
+        if self.profile.resume is None:
+            command = self._turn(f"{self._whole_prompt(first.answer)}\n{reading.reminder}\n")
         elif first.session is None:
             return None
         else:
-            argv = (*argv, *profile.resume(first.session))
-        self._first, self.transcript = first, first.next_turn()
-        return evolve(self.command, argv=argv, stdin=profile.encode(prompt))
+            command = self._turn(reading.reminder, first.session)
+        self._first = first
+        return command
+
+    def _has_lost_session(self, exit_code: int) -> bool:
+        transcript = self.transcript
+        if transcript.error is not None or transcript.has_responded or transcript.has_ended:
+            return False
+        return exit_code > 0
+
+    def _whole_prompt(self, answer: str = "") -> str:
+        """Return all that the agent has been told, and its last *answer*."""
+        said = [_REPEAT.format(answer=answer)] if answer.strip() else []
+        return "\n".join((self.job.prompt, *said, *(f"{text}\n" for text in self._told)))
+
+    def _turn(self, prompt: str, session: str | None = None) -> Command:
+        """Begin a turn, in *session* or else in a new one."""
+        self.transcript = evolve(self.transcript.next_turn(), session=session)
+        self._other_output, self._retrying_since_s = OutputEnds(), None
+        self._may_start_anew = False
+        more = self.profile.resume(session) if session and self.profile.resume else ()
+        argv = (*self.command.argv, *more)
+        return evolve(self.command, argv=argv, stdin=self.profile.encode(prompt))
+
+    def _flush(self) -> None:
+        self._read("stdout", "\n")
+        self._read("stderr", "\n")
 
     def finish(self, exit_code: int) -> Report:
         reading, transcript = self._conclude(exit_code), self.transcript
@@ -151,8 +194,7 @@ class AgentRun:
         return evolve(report, records=(Call("usage_record", usage), *report.records))
 
     def _conclude(self, exit_code: int) -> Report | Incomplete:
-        self._read("stdout", "\n")
-        self._read("stderr", "\n")
+        self._flush()
         transcript, first, name = self.transcript, self._first, self.profile.name
         if (failure := self._failure(exit_code)) is not None:
             # An agent whose session cannot be resumed has still given its first answer.

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from attrs import define, evolve, field, frozen
+from attrs import define, field, frozen
 
 from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
@@ -114,7 +114,16 @@ class Transcript:
 
     def next_turn(self) -> Transcript:
         """Return the transcript with which a further turn of the same session begins."""
-        return evolve(self, answer="", has_ended=False, retrying=None, refusals=[*self.refusals])
+        return Transcript(
+            session=self.session,
+            model=self.model,
+            input_tokens=self.input_tokens,
+            cached_tokens=self.cached_tokens,
+            output_tokens=self.output_tokens,
+            cost_usd=self.cost_usd,
+            refusals=[*self.refusals],
+            omits_usage=self.omits_usage,
+        )
 
     def set_answer(self, text: str) -> None:
         self.answer = text[-ANSWER_CHARACTERS_MAX:]
