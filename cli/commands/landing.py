@@ -14,10 +14,11 @@ from cli.client.repository import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
-from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
-from cli.worker.git_options import git_options
-from cli.worker.lifecycle import keep_awake_option, start_lander
-from cli.worker.sandbox_options import SandboxOptions, sandbox_options
+from cli.worker.forge_options import start_writer, take_forge_settings
+from cli.worker.git_options import git_settings
+from cli.worker.lifecycle import start_lander
+from cli.worker.sandbox_options import SandboxOptions
+from cli.worker.setting_options import SectionedCommand, clone_settings, section, setting_options
 from mesh.core.errors import (
     LocalError,
     MeshError,
@@ -37,17 +38,16 @@ from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.role import RoleHolder
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.obstacles import with_general_code
+from mesh.worker.project.setting import Group
 
 if TYPE_CHECKING:
     from mesh.worker.forge.writer import Writer
 
 
-@command("land")
-@click.argument("branch")
-@git_options
-@forge_options
-@keep_awake_option
-@sandbox_options
+@command("land", cls=SectionedCommand)
+@click.argument("target", metavar="[BRANCH]", required=False)
+@section(Group.LANDING)
+@setting_options(Group.LANDING, is_lander=True)
 @click.option(
     "--watch/--until-empty",
     default=None,
@@ -69,6 +69,12 @@ if TYPE_CHECKING:
     metavar="NODE",
     help="Let this member take the role of --via mesh despite gates and plans, and exit.",
 )
+@section(Group.PULL_REQUESTS)
+@setting_options(Group.PULL_REQUESTS, is_lander=True)
+@section(Group.SANDBOX)
+@setting_options(Group.SANDBOX, is_lander=True)
+@section(Group.MACHINE)
+@setting_options(Group.MACHINE, is_lander=True)
 def land(
     app: App,
     *,
@@ -84,15 +90,18 @@ def land(
 
     Each task in the stage `landing` becomes one commit, checked in a worktree outside your checkout
     and pushed without force. A conflict, or a check that fails only with the task, returns it to an
-    agent. While BRANCH itself fails the check, tasks wait.
+    agent. While BRANCH itself fails the check, tasks wait. After `mesh setup`, BRANCH and the
+    options default to the project's.
 
     With --via mesh there is no git server: this machine becomes the only writer of BRANCH, and
     commits travel as files that every member can read. The local BRANCH follows by fast-forward,
     unless it is checked out with uncommitted changes.
     """
+    if options["target"] is None:
+        options["target"] = _project_target()
     sandbox = SandboxOptions.take(options)
     forge = take_forge_settings(options, take_over=take_over)
-    settings, repository = GitSettings(**options), Repository.open(Path.cwd())
+    settings, repository = git_settings(options), Repository.open(Path.cwd())
     if appoint is not None:
         return _appoint_lander(app, settings, repository, appoint)
     connection = connect(app, "lander")
@@ -121,6 +130,14 @@ def land(
         job.run(connection, watch=holder is not None if watch is None else watch)
     is_stopped = connection.stopping.is_set()
     return _summarize(app, lander, writer, job.waiting, is_stopped=is_stopped)
+
+
+def _project_target() -> str:
+    if target := clone_settings().text("target"):
+        return target
+    raise UsageError(
+        "no branch was named to merge into", hint="name it, or set this clone up: mesh setup"
+    )
 
 
 def _summarize(

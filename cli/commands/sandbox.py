@@ -16,7 +16,7 @@ from cli.app import App
 from cli.client.repository import linked_project
 from cli.commands.work import stop_signals
 from cli.parsing.options import command
-from cli.worker.sandbox_options import wrap_option
+from cli.worker.setting_options import setting_option
 from mesh.core import sessions
 from mesh.core.errors import UsageError
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
@@ -36,7 +36,7 @@ _POLL_S: Final = 0.2
     "--agent", type=click.Choice(list(PROFILES)), help="Add this agent's login and model hosts."
 )
 @click.option("--env", multiple=True, metavar="NAME", help="Pass this variable too. Repeatable.")
-@wrap_option
+@setting_option("wrap")
 @click.option("--dry-run", is_flag=True, help="Print the policy instead of running a command.")
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def sandbox(

@@ -15,17 +15,16 @@ from pathlib import Path
 from typing import Any, Final
 
 import click
-from click.core import ParameterSource
 
 from cli.app import App, OutputClosed, discard
 from cli.client.repository import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
-from cli.worker.forge_options import forge_options, start_writer, take_forge_settings
-from cli.worker.git_options import git_options
-from cli.worker.lifecycle import keep_awake_option, note_unlanded, start_worker, worker_name
-from cli.worker.repository_option import RepositoryOption
-from cli.worker.sandbox_options import SandboxOptions, sandbox_options, trust_option
+from cli.worker.forge_options import start_writer, take_forge_settings
+from cli.worker.git_options import git_settings
+from cli.worker.lifecycle import note_unlanded, start_worker, worker_name
+from cli.worker.sandbox_options import SandboxOptions
+from cli.worker.setting_options import SectionedCommand, section, setting_options
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -36,6 +35,7 @@ from mesh.worker.connection import Connection, NodeDown, is_transient
 from mesh.worker.execution import Toolkit
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.plain import PlainDriver
+from mesh.worker.project.setting import Group
 from mesh.worker.protocols import Driver
 from mesh.worker.runner import Worker
 from mesh.worker.shell import Shell
@@ -47,14 +47,17 @@ _STOP_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIG
 _REPEAT_S: Final = 1.0
 
 
-@command("work")
-@click.option(
-    "--jobs",
-    type=click.IntRange(1, JOBS_MAX),
-    default=1,
-    show_default=True,
-    help="Run this many tasks at once.",
-)
+@command("work", cls=SectionedCommand)
+@section(Group.AGENTS)
+@agent_options
+@section(Group.LANDING)
+@setting_options(Group.LANDING)
+@click.option("--worktree", is_flag=True, help="Give each task a git worktree and branch.")
+@section(Group.PULL_REQUESTS)
+@setting_options(Group.PULL_REQUESTS)
+@section(Group.SANDBOX)
+@setting_options(Group.SANDBOX)
+@section("Tasks")
 @click.option(
     "--skills", metavar="S,…", help="Take only tasks that need no skills other than these."
 )
@@ -70,27 +73,18 @@ _REPEAT_S: Final = 1.0
     metavar="ROLE",
     help="Work with the permissions and model of a role; see `mesh roles`.",
 )
-@click.option("--worktree", is_flag=True, help="Give each task a git worktree and branch.")
-@click.option(
-    "--land",
-    "branch",
-    metavar="BRANCH",
-    help="Merge finished work into BRANCH and push it. Implies --worktree.",
-)
-@click.option(
-    "--stack/--no-stack",
-    cls=RepositoryOption,
-    help="With --land, also start tasks whose prerequisites only wait to land.",
-)
-@git_options
-@forge_options
-@keep_awake_option
-@agent_options
-@sandbox_options
-@trust_option
 @click.option(
     "--until-empty", is_flag=True, help="Exit when no task is ready, claimed or deferred."
 )
+@section(Group.MACHINE)
+@click.option(
+    "--jobs",
+    type=click.IntRange(1, JOBS_MAX),
+    default=1,
+    show_default=True,
+    help="Run this many tasks at once.",
+)
+@setting_options(Group.MACHINE)
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def work(
     app: App,
@@ -120,7 +114,7 @@ def work(
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
     forge, trust = take_forge_settings(more), more.pop("trust") or None
-    options, under = _git_settings(more), under or linked_project()
+    options, under = git_settings(more), under or linked_project()
     wanted = {"under": under, "skills": skills, "trust": trust}
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
@@ -157,17 +151,6 @@ def work(
 def _open_shell(options: GitSettings, connection: Connection) -> Shell:
     shell = options.shell(connection.stopping, connection.clock)
     return click.get_current_context().with_resource(closing(shell))
-
-
-def _git_settings(options: Mapping[str, Any]) -> GitSettings:
-    # A pattern from git's configuration must not fail a worker that lands nothing.
-    source = click.get_current_context().get_parameter_source("protect")
-    if options["branch"] is None and source is ParameterSource.COMMANDLINE:
-        raise UsageError(
-            "--protect holds changes before they land, but no branch was named",
-            hint="name the git branch to merge into: --land BRANCH",
-        )
-    return GitSettings(**options)
 
 
 def connect(app: App, name: str = "worker") -> Connection:

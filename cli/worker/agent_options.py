@@ -16,7 +16,7 @@ from attrs import fields_dict, frozen
 
 from cli.app import App
 from cli.coding_agents.mesh_command import mesh_command
-from cli.worker.repository_option import RepositoryOption
+from cli.worker.setting_options import setting_options
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
@@ -27,6 +27,7 @@ from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import is_confined
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.programs import find_program
+from mesh.worker.project.setting import Group
 from mesh.worker.protocols import Workspace
 from mesh.worknode.text import parse_duration
 
@@ -35,13 +36,8 @@ STALL_S_DEFAULT: Final = 1_800
 
 
 _Command = TypeVar("_Command", bound=Callable[..., Any])
-_OPTIONS: Final = (
-    click.option(
-        "--agent",
-        type=click.Choice(list(AGENTS)),
-        help="Run this coding agent for each task. Arguments after -- are passed to it; for "
-        "`custom` they are its command, which reads the prompt and prints its answer.",
-    ),
+_OPTIONS: Final[tuple[Callable[[Any], Any], ...]] = (
+    setting_options(Group.AGENTS),
     click.option(
         "--model",
         metavar="NAME",
@@ -52,19 +48,6 @@ _OPTIONS: Final = (
         type=click.Path(path_type=Path),
         metavar="FILE",
         help=f"Build the agent's prompt from this template. Default: {TEMPLATE_PATH}, if any.",
-    ),
-    click.option(
-        "--require-verdict/--no-require-verdict",
-        cls=RepositoryOption,
-        default=False,
-        help="Fail an attempt whose agent gives no verdict even when asked, instead of flagging "
-        "it.",
-    ),
-    click.option(
-        "--stall",
-        metavar="TIME",
-        help="Fail a task's attempt after this long without output; 0s for never. Default: 30m "
-        "with --agent, otherwise never.",
     ),
     click.option(
         "--dry-run",

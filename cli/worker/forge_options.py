@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
 
-from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.connection import Connection
 from mesh.worker.git.remote import VIA_MESH
@@ -18,48 +16,7 @@ if TYPE_CHECKING:
     from mesh.worker.forge.settings import ForgeSettings
     from mesh.worker.forge.writer import Writer
 
-_POLL_S: Final = 30
 _NAMES: Final = ("pull_request", "merge", "issues", "forge_url", "forge_poll")
-
-
-def forge_options(command: Callable[..., Any]) -> Any:
-    """Add the options for pull requests to *command*."""
-    for option in (
-        click.option(
-            "--forge-poll",
-            cls=RepositoryOption,
-            type=click.FloatRange(0.1, 3_600),
-            default=_POLL_S,
-            show_default=True,
-            metavar="SECONDS",
-            help="Read the forge this often.",
-        ),
-        click.option(
-            "--forge-url",
-            cls=RepositoryOption,
-            metavar="URL",
-            help="The repository's web page, if it does not follow from the git remote.",
-        ),
-        click.option(
-            "--issues",
-            cls=RepositoryOption,
-            metavar="LABEL",
-            help="Make a task of each issue that someone with write access gives this label.",
-        ),
-        click.option(
-            "--merge/--no-merge",
-            cls=RepositoryOption,
-            help="Merge a pull request once its CI has passed and the forge's rules allow it.",
-        ),
-        click.option(
-            "--pull-request/--no-pull-request",
-            cls=RepositoryOption,
-            help="Land through pull requests on GitHub, Gitea or Forgejo. The token is in "
-            "GH_TOKEN or GITEA_TOKEN.",
-        ),
-    ):
-        command = option(command)
-    return command
 
 
 def take_forge_settings(
@@ -76,9 +33,9 @@ def take_forge_settings(
                     f"--{name.replace('_', '-')} needs --pull-request", hint="add --pull-request"
                 )
         return None
-    if "pull_request" not in typed and (options["branch"] is None or options["via"] == VIA_MESH):
+    if "pull_request" not in typed and (options["target"] is None or options["via"] == VIA_MESH):
         return None
-    if options["branch"] is None:
+    if options["target"] is None:
         raise UsageError("--pull-request needs a target", hint="name one: --land BRANCH")
     if label and ("," in label or not label.strip() or len(label.encode()) > 200):
         raise UsageError(

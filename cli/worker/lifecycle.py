@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -12,7 +12,7 @@ import click
 from cli.app import App
 from cli.output.render import one_line
 from cli.output.reporting import wait_lines
-from cli.worker.repository_option import RepositoryOption
+from cli.worker.setting_options import clone_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError
 from mesh.worker.awake import kept_awake
@@ -22,16 +22,6 @@ from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.landing.lander import Lander
 from mesh.worker.runner import Worker
 
-_KEEP_AWAKE: Final = "mesh.keep_awake"
-
-keep_awake_option: Final[Callable[[Callable[..., Any]], Any]] = click.option(
-    "--keep-awake/--no-keep-awake",
-    cls=RepositoryOption,
-    default=True,
-    expose_value=False,
-    callback=lambda context, _, value: context.meta.update({_KEEP_AWAKE: value}),
-    help="Keep this machine from going to sleep while there is work (the default).",
-)
 _NAMED_MAX: Final = 5
 #: The worker is exiting, perhaps on a signal, so it does not wait long for the node.
 _TIMEOUT_S: Final = 10.0
@@ -74,9 +64,8 @@ def _stay_awake(
             or connection.call_once("landing_queue", lander.target.selection)
         )
 
-    context = click.get_current_context()
-    if context.meta[_KEEP_AWAKE]:
-        context.with_resource(kept_awake(has_work, connection.note))
+    if clone_settings().value("keep-awake"):
+        click.get_current_context().with_resource(kept_awake(has_work, connection.note))
 
 
 def worker_name(app: App) -> str:

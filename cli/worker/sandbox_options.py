@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
@@ -15,10 +14,9 @@ import click
 from attrs import asdict, evolve, frozen
 from click.core import ParameterSource
 
-from cli.worker.repository_option import RepositoryOption
 from mesh.core.errors import MeshError, NotFound, Precondition, UsageError
 from mesh.operations.version import CONFINE
-from mesh.worker.git.process import GIT, Git
+from mesh.worker.project.clone import CloneSettings
 
 if TYPE_CHECKING:
     from mesh.storage.home import Home
@@ -27,33 +25,6 @@ if TYPE_CHECKING:
 
 #: How a worker passes these options to `mesh gate check`.
 _INHERITED: Final = "MESH_SANDBOX_OPTIONS"
-
-wrap_option: Final = click.option(
-    "--wrap",
-    cls=RepositoryOption,
-    metavar="COMMAND",
-    help="Confine with another tool, such as a container, by putting COMMAND before each command.",
-)
-trust_option: Final = click.option(
-    "--trust",
-    cls=RepositoryOption,
-    multiple=True,
-    metavar="MEMBER",
-    help="Take only tasks whose instructions this member or you wrote. Repeatable; `me` trusts "
-    "nobody else, and `author:NAME` an author of imported issues.",
-)
-_sandbox_option: Final = click.option(
-    "--sandbox/--no-sandbox",
-    cls=RepositoryOption,
-    default=False,
-    help="Confine agents, checks and hooks to their worktree, task and listed hosts, with "
-    "bubblewrap or, on macOS, sandbox-runtime. `mesh sandbox` tries the policy.",
-)
-
-
-def sandbox_options(command: Callable[..., Any]) -> Any:
-    """Add the click options --sandbox and --wrap to *command*."""
-    return _sandbox_option(wrap_option(command))
 
 
 @frozen
@@ -80,17 +51,13 @@ class SandboxOptions:
 
     @classmethod
     def of_gates(cls) -> SandboxOptions:
-        """Return the options of the worker that runs this command, or else of git's settings."""
+        """Return the options of the worker that runs this command, or else of the clone."""
         if "MESH_CONFINED" in os.environ:
             return cls()
         if _INHERITED in os.environ:
             return cls(**json.loads(os.environ[_INHERITED]))
-        if shutil.which(GIT) is None:
-            return cls()
-        git = Git(Path.cwd())
-        # An invalid value is an error, and must not mean "off".
-        flag = git("config", "--type=bool", "--default=false", "mesh.sandbox")
-        return cls(flag == "true", git.run("config", "mesh.wrap").output.strip() or None)
+        settings = CloneSettings.read(Path.cwd())
+        return cls(bool(settings.value("sandbox")), settings.text("wrap"))
 
     @property
     def is_on(self) -> bool:

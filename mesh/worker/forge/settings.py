@@ -57,8 +57,7 @@ class ForgeSettings:
         )
 
         def setting(name: str) -> list[str]:
-            listed = git.run("config", "-z", "--get-all", f"mesh.{name}").output
-            return list(filter(None, listed.split("\0")))
+            return list(filter(None, server.repository.setting(f"mesh.{name}")))
 
         commands = setting("forgeTokenCommand")
         renew = partial(printed_token, commands[-1]) if commands else None

@@ -5,11 +5,14 @@ from __future__ import annotations
 import base64
 import tempfile
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from mesh.core.errors import MeshError
 from mesh.storage import spool
 from mesh.worker import uploads
+from mesh.worker.git import project_values
+from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.shell import ShellResult, mask
@@ -26,7 +29,10 @@ def is_shared(repository: Repository) -> bool:
 
     `git config mesh.shareDiffs false` forbids it.
     """
-    return repository.git.run("config", "--type=bool", "mesh.shareDiffs").output.strip() != "false"
+    with suppress(GitError):
+        git, common = repository.git, repository.common
+        return project_values.flag(git, common, "mesh.shareDiffs", default=True)
+    return True
 
 
 def patch_uploads(

@@ -13,7 +13,7 @@ from attrs import frozen
 
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.git import references
+from mesh.worker.git import project_values, references
 from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import Obstacle
@@ -119,7 +119,11 @@ class Repository:
         return identity
 
     def setting(self, name: str) -> list[str]:
-        """Return all values of a `git config` key."""
+        """Return all values of a `git config` key, after those that the project file gives it."""
+        return project_values.layered(self.common, name, self.configured(name))
+
+    def configured(self, name: str) -> list[str]:
+        """Return all values that git itself has for a key."""
         return self.git.run("config", "-z", "--get-all", name).output.split("\0")[:-1]
 
     # -- commits and references ------------------------------------------------------------------

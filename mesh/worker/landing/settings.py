@@ -112,7 +112,7 @@ class GitSettings:
             )
         remote = open_remote(repository, via, branch, shell, self.setup_in(repository))
         check, setup = self.check or None, self.setup_in(repository)
-        keep = tuple(repository.setting("mesh.keep"))
+        keep = tuple(filter(None, repository.setting("mesh.keep")))
 
         def open_merger(job: int) -> Merger:
             worktree = Worktree(repository, check_folder(repository, job))

@@ -25,7 +25,7 @@ _VARIABLES: Final = (
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
 WITHHELD: Final = (*TOKEN_VARIABLES, "SSH_AUTH_SOCK")
-_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
+NAME_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 
 @frozen
@@ -50,7 +50,7 @@ class Policy:
                     f"the git setting mesh.allowEnv has {name}, which no confined command may see",
                     hint="remove it; pass a token with fewer rights under another name",
                 )
-            if not _PATTERN.fullmatch(name):
+            if not NAME_PATTERN.fullmatch(name):
                 raise UsageError(
                     "the git setting mesh.allowEnv has something other than a variable's name",
                     hint="use NAME or PREFIX*; the value comes from the worker's environment",

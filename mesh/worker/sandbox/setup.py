@@ -13,6 +13,7 @@ from mesh.core.errors import UsageError
 from mesh.features.processes.bubblewrap import find_bubblewrap
 from mesh.storage.home import Home
 from mesh.worker.confinement import enforce
+from mesh.worker.git import project_values
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox.bubblewrap import Bubblewrap
 from mesh.worker.sandbox.layout import Layout
@@ -36,9 +37,11 @@ def open_sandbox(
 ) -> Sandbox:
     """Return the sandbox for commands in *folder*'s clone. Raises UsageError, Precondition."""
     git, layout = Git(folder), Layout.of(folder.resolve())
+    common = layout.common if layout else None
 
     def setting(key: str) -> list[str]:
         values = git.run("config", "-z", "--get-all", key).output.split("\0")[:-1]
+        values = project_values.layered(common, key, values) if common else values
         return [*values, *variables] if key == "mesh.allowEnv" else values
 
     top = layout.top if layout else folder
@@ -48,7 +51,7 @@ def open_sandbox(
         return Wrapper(policy, home, top, wrap)
     tool = ["srt" if sys.platform == "darwin" else "bubblewrap", *setting("mesh.sandboxTool")][-1]
     if tool == "srt":
-        binds = git("config", "--type=bool", "--default=false", "mesh.allowLocalBinding") == "true"
+        binds = project_values.flag(git, common, "mesh.allowLocalBinding")
         return Srt(policy, home, top, find_srt(folder), allows_binding=binds)
     if tool != "bubblewrap":
         raise UsageError(

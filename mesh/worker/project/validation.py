@@ -1,0 +1,72 @@
+"""The rules for texts in a project file. Each raises UsageError, with a hint."""
+
+from __future__ import annotations
+
+import re
+from difflib import get_close_matches
+from pathlib import PurePosixPath
+from typing import Final
+
+from mesh.core.errors import UsageError
+
+#: What `git check-ref-format` refuses, and what git could take for something else.
+_NO_NAME: Final = re.compile(
+    r"^([-+/.]|refs/|HEAD$|@$)|[\s~^:?*\[\\]|\.\.|//|/\.|@\{|\.lock(/|$)|[/.]$"
+)
+_LABEL_BYTES_MAX: Final = 200
+
+
+def git_name(text: str) -> None:
+    if _NO_NAME.search(text):
+        raise UsageError(
+            f"{text!r:.60} is not a name that git allows", hint="use one such as main or origin"
+        )
+
+
+def inner_path(text: str) -> None:
+    path = PurePosixPath(text)
+    if path.is_absolute() or text.startswith("~") or {"..", ".git"} & set(path.parts):
+        raise UsageError(
+            f"{text!r:.60} is not among the repository's files",
+            hint="write it relative to the repository's root",
+        )
+
+
+def label(text: str) -> None:
+    if "," in text or not text.strip() or len(text.encode()) > _LABEL_BYTES_MAX:
+        raise UsageError(f"{text!r:.60} is not one label", hint="name one label, without a comma")
+
+
+def model(text: str) -> None:
+    if text.startswith("-"):
+        raise UsageError(f"{text!r:.60} is not a model's name", hint="write it as --model takes it")
+
+
+def host(text: str) -> None:
+    from mesh.worker.sandbox.hosts import Host  # noqa: PLC0415 - few commands read the file
+    from mesh.worker.sandbox.registries import SETS  # noqa: PLC0415 - as above
+
+    if text.lower() not in SETS and Host.parse(text) is None:
+        near = get_close_matches(text.lower(), SETS, n=1)
+        raise UsageError(
+            f"{text!r:.60} is not a host",
+            hint=f"did you mean {near[0]}?"
+            if near
+            else f"use HOST, HOST:PORT or *.DOMAIN, without a scheme; or {', '.join(SETS)}",
+        )
+
+
+def variable(text: str) -> None:
+    from mesh.worker.sandbox.policy import NAME_PATTERN, WITHHELD  # noqa: PLC0415 - as above
+
+    if text in WITHHELD:
+        raise UsageError(
+            f"no confined command may see {text}",
+            hint="pass a token with fewer rights under another name",
+        )
+    if not NAME_PATTERN.fullmatch(text):
+        # It may be NAME=SECRET, so it is not quoted.
+        raise UsageError(
+            "an entry is not a variable's name",
+            hint="use NAME or PREFIX*; the value comes from the worker's environment",
+        )
