@@ -65,6 +65,8 @@ def flag_texts(outcome: Mapping[str, Any]) -> list[str]:
 
 def _pull_request(pull: Mapping[str, Any]) -> str:
     state = f"{pull['state']}; CI: {pull['ci']}; review: {pull['review'].replace('_', ' ')}"
+    if below := pull.get("stacked_on"):
+        state += f"; stacked on #{below['number']} of task {below['short']}"
     return one_line(f"{pull['url']} ({state})")
 
 

@@ -13,6 +13,7 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from mesh.core.branches import ID_CHARACTERS
 from mesh.core.writes import SetRegister, Write
 from mesh.features.landing.records import commit_in, mapping_at, text_in, texts_in
 from mesh.operations.context import Context
@@ -25,6 +26,14 @@ _RECORD: Final = "_pull_request"
 _URL: Final = re.compile(r"https?://[!-~]{1,2000}")
 
 
+class StackedOn(TypedDict):
+    """The task on whose pull request, which has this `number`, another one is stacked."""
+
+    id: str
+    short: str
+    number: int
+
+
 class PullRequestView(TypedDict):
     """
     A task's pull request, for people.
@@ -33,6 +42,9 @@ class PullRequestView(TypedDict):
         state: `open`, `closed` or `merged`.
         ci: `none`, `pending`, `stopped`, `failed` or `passed`.
         review: `none`, `changes_requested` or `approved`.
+        base: The branch that it is for; empty if a released writer has opened it.
+        stacked_on: Set while that is another pull request's branch. In the state `merged`, it has
+            then not reached the target yet.
     """
 
     number: int
@@ -40,6 +52,8 @@ class PullRequestView(TypedDict):
     state: str
     ci: str
     review: str
+    base: str
+    stacked_on: StackedOn | None
 
 
 class PullRequestRecord(PullRequestView):
@@ -106,7 +120,14 @@ def pull_request_of(replica: Replica, task_id: WorknodeId) -> PullRequestView | 
         "state": text_in(stored.get("state")) or "open",
         "ci": text_in(stored.get("ci")) or "none",
         "review": text_in(stored.get("review")) or "none",
+        "base": text_in(stored.get("base")) or "",
+        "stacked_on": _stacked_on(stored),
     }
+
+
+def _stacked_on(stored: Mapping[str, Json]) -> StackedOn | None:
+    task, number = text_in(stored.get("below")), _count(stored.get("below_number"))
+    return {"id": task, "short": task[:ID_CHARACTERS], "number": number} if task else None
 
 
 def record_of(replica: Replica, task_id: WorknodeId) -> PullRequestRecord | None:
@@ -166,5 +187,7 @@ def describe(view: PullRequestView) -> str:
     """Return a line such as `pull request #7 (CI passed, approved)`."""
     ci = "no CI" if view["ci"] == "none" else f"CI {view['ci']}"
     review = "not reviewed" if view["review"] == "none" else view["review"].replace("_", " ")
-    closed = "closed, " if view["state"] == "closed" else ""
-    return f"pull request #{view['number']} ({closed}{ci}, {review})"
+    place = "closed, " if view["state"] == "closed" else ""
+    if not place and (below := view["stacked_on"]):
+        place = f"{'merged into' if view['state'] == 'merged' else 'on'} #{below['number']}, "
+    return f"pull request #{view['number']} ({place}{ci}, {review})"

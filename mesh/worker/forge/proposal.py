@@ -179,5 +179,8 @@ class Proposal:
 
     def _record(self, pull: PullRequest, delivered: str | None = None, **more: Any) -> None:
         fields = {"number": pull.number, "url": pull.url, "branch": pull.branch, "state": "open"}
-        arguments = {"fields": as_pairs(fields | more), "delivered": delivered}
+        arguments = {
+            "fields": as_pairs({**fields, "base": pull.base, **more}),
+            "delivered": delivered,
+        }
         self.judge.client.call("pull_request_record", {"node": self.delivery["id"], **arguments})

@@ -56,6 +56,16 @@ async def test_a_merge_is_checked_only_if_its_tree_has_passed(anna, outcome, tre
     assert (await anna.do("show", node=task))["landing"]["status"] == status
 
 
+async def test_a_record_shows_its_base_and_the_task_below(anna):
+    first = await proposed(anna, base="main")
+    second = await proposed(anna, "Add b", number=8, base="mesh/a.pr", below=first, below_number=7)
+    lower, upper = [await anna.do("show", node=task) for task in (first, second)]
+    assert (lower["pull_request"]["base"], lower["pull_request"]["stacked_on"]) == ("main", None)
+    assert upper["pull_request"]["base"] == "mesh/a.pr"
+    assert upper["pull_request"]["stacked_on"] == {"id": first, "short": first[:8], "number": 7}
+    assert "#8 (on #7, " in upper["wait"]["message"]
+
+
 async def test_feedback_on_one_delivery_is_returned_once(anna):
     task = await proposed(anna)
     feedback = {"node": task, "commit": commit_of(task), "feedback": ["More."]}
