@@ -20,6 +20,7 @@ from cli.app import App, OutputClosed, discard
 from cli.client.repository import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
+from cli.worker.bare import add_reviewer, take_clone_defaults, take_free_role
 from cli.worker.forge_options import start_writer, take_forge_settings
 from cli.worker.git_options import git_settings
 from cli.worker.lifecycle import note_unlanded, start_worker, worker_name
@@ -99,7 +100,11 @@ def work(
     **more: Any,
 ) -> int:
     """
-    Claim tasks one after another, and run COMMAND or a coding agent for each.
+    Claim tasks one after another, and run a coding agent or COMMAND for each.
+
+    Without --agent or COMMAND, it works as `mesh setup` has prepared this clone: it plans,
+    implements, reviews, judges and lands. An option overrides `git config mesh.*`, and that
+    overrides .mesh/project.toml.
 
     COMMAND gets the task as JSON on standard input, and the environment variables MESH_TASK_ID,
     _SHORT, _TITLE, _PRIORITY, _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and
@@ -111,6 +116,9 @@ def work(
     With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
     check output are attached to it, where every member can read them.
     """
+    is_bare = not words and more["agent"] is None
+    if is_bare:
+        words = take_clone_defaults(more, checks=checks)
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
     agents.check(app, words)
     forge, trust = take_forge_settings(more), more.pop("trust") or None
@@ -132,6 +140,7 @@ def work(
     shell = _open_shell(options, connection)
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
     workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer, agent=agents.agent)
+    reviews = agents.workspace(workspace, connection.stopping, checks=True)
     workspace = agents.workspace(workspace, connection.stopping, checks=checks)
     task_filter = {**wanted, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:
@@ -142,8 +151,12 @@ def work(
     toolkit = sandbox.equip(Toolkit(driver, workspace, environment), words)
     name = worker_name(app)
     worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing, name=name)
+    if is_bare and not checks:
+        add_reviewer(worker, reviews)
+        if landing is not None:
+            take_free_role(landing, connection)
     start_worker(worker)
-    for job in worker.job_connections(jobs) if role else ():
+    for job in worker.job_connections(jobs + bool(worker.reviewer)) if role else ():
         job.call("agent_register", {"role": role, "model": model})
     return _run(app, worker, jobs)
 
@@ -233,6 +246,8 @@ def _run(app: App, worker: Worker, jobs: int) -> int:
     if worker.failure is not None:
         raise worker.failure
     counts = {**worker.counts, **(worker.landing.lander.counts if worker.landing else {})}
+    if worker.reviewer is not None:
+        counts["reviewed"] = worker.reviewer.counts["done"]
     summary = ", ".join(f"{count} {name}" for name, count in counts.items() if count)
     try:
         app.done(counts, summary)

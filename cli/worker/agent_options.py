@@ -112,7 +112,8 @@ class AgentOptions:
             return
         if not arguments:
             raise UsageError(
-                "no command was given to run for each task", hint="add --agent NAME, or -- COMMAND"
+                "no command was given to run for each task",
+                hint="set this clone up with `mesh setup`; or add --agent NAME, or -- COMMAND",
             )
         if self.model or self.prompt or self.dry_run:
             raise UsageError(

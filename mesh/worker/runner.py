@@ -22,6 +22,7 @@ from attrs import define, evolve, field
 from mesh.api.socket.client import RESPONSE_TIMEOUT_S
 from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
+from mesh.core.sessions import of_process
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
 from mesh.observe.process_tree import WORKER_MARKER
@@ -77,6 +78,7 @@ class Worker:
         task_filter: The filter arguments that select which tasks to claim.
         landing: Lands deliveries, with `--land`.
         name: The name that the user chose, which is part of each job's session.
+        reviewer: A worker whose one job runs beside these, in a session of its own.
         failure: The error that has ended the worker, if any.
         counts: The number of attempts by outcome.
     """
@@ -88,6 +90,7 @@ class Worker:
     breaker: Breaker
     landing: LandingJob | None = None
     name: str = field(default="", kw_only=True)
+    reviewer: Worker | None = field(default=None, kw_only=True)
     failure: MeshError | None = None
     counts: dict[str, int] = field(factory=lambda: {"done": 0, "failed": 0, "later": 0, "lost": 0})
     _folder: Path = field(factory=Path.cwd)
@@ -131,11 +134,23 @@ class Worker:
             threads = [self._start(partial(self._work, job)) for job in self.job_connections(jobs)]
             if self.landing is not None:
                 self._start(partial(self._keep_landing, self.landing))
+            reviews, reviewer = [], self.reviewer
+            if reviewer is not None:
+                job = self.job_connections(jobs + 1)[-1]
+                reviews = [self._start(partial(reviewer.assist, job, self._closing, self._busy))]
             self._monitor(threads, registration)
-            self._shut_down(threads)
+            self._shut_down([*threads, *reviews])
+            self.failure = self.failure or (reviewer.failure if reviewer else None)
         finally:
             registration.remove()
             self.toolkit.watchdog.close()
+
+    def assist(self, job: Connection, closing: threading.Event, busy: set[str]) -> None:
+        """Run *job* for the worker that owns *closing* and *busy*, for as long as that runs."""
+        self._closing, self._busy = closing, busy
+        while not self._is_stopping():
+            self._work(job)
+            closing.wait(_IDLE_S / 2)
 
     def _start(self, target: Callable[[], None]) -> threading.Thread:
         def run() -> None:
@@ -175,7 +190,7 @@ class Worker:
             if registration.is_draining():
                 self.connection.echo("draining: finishing the running tasks")
                 break
-            cause = self.breaker.cause
+            cause = self.breaker.cause or (self.reviewer.breaker.cause if self.reviewer else None)
             reason = "" if cause is None else _last_line(cause.text) or "no reason given"
             if reason != published:
                 with suppress(OSError):
@@ -272,7 +287,7 @@ class Worker:
             wait_s = min((end_s - now_s for end_s in self._skipped.values()), default=_WAIT_S)
         if not is_admitted:
             self._closing.wait(1.0)
-            return {"task": None, "empty": self.until_empty and self._is_empty(job)}
+            return {"task": None, "empty": self.until_empty and self.is_empty(job)}
         if suspects and (claim := self._claim(job, [*skipped, *suspects], 0))["task"]:
             return claim
         if suspects:
@@ -363,7 +378,8 @@ class Worker:
 
     # -- landing --------------------------------------------------------------------------------
 
-    def _is_empty(self, job: Connection) -> bool:
+    def is_empty(self, job: Connection) -> bool:
+        """Whether no task for this worker is ready, claimed or deferred."""
         backlog = job.call("backlog", self.task_filter)
         return not (backlog["ready"] or backlog["claimed"] or backlog["later"])
 
@@ -373,6 +389,10 @@ class Worker:
 
         A merge may complete a task and so unblock others.
         """
+        # In this order, since work moves from review to landing, and from there frees tasks.
+        if self.reviewer is not None and not self.reviewer.is_empty(self.reviewer.connection):
+            self._closing.wait(_IDLE_S / 2)
+            return False
         # This job must stay free for tasks, so it never lands anything itself.
         if not self._landing_lock.acquire(timeout=_IDLE_S):
             return False
@@ -385,7 +405,7 @@ class Worker:
             self._landing_lock.release()
         if is_expecting:
             self._closing.wait(_IDLE_S / 4)
-        return not is_expecting and self._is_empty(job)
+        return not is_expecting and self.is_empty(job)
 
     def _keep_landing(self, landing: LandingJob) -> None:
         def idle() -> None:
@@ -393,7 +413,11 @@ class Worker:
             self._attempt_ended.clear()
 
         host = Host(self._closing.is_set, idle, self._landing_lock, has_tasks=True)
-        landing.run(self.connection, watch=True, host=host)
+        connection = self.connection
+        if landing.role is not None:
+            # With `--via mesh`, the node knows by this name who lands.
+            connection = evolve(connection, session=of_process("lander", connection.process))
+        landing.run(connection, watch=True, host=host)
 
 
 def _last_line(text: str) -> str:

@@ -92,6 +92,10 @@ class LandingJob:
                 if not (host.has_tasks or (watch and isinstance(error, LanderFailed | GitError))):
                     raise with_general_code(error) from None
                 connection.note(f"landing: {error.message}")
+                if error.code == Conflict.code and self.role is not None:
+                    with suppress(MeshError):
+                        if not self.role.remote.role(connection)["is_mine"]:
+                            self.role = None
             if counts.total() == decided:
                 if not watch:
                     return
