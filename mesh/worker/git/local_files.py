@@ -3,6 +3,7 @@ Uncommitted settings of coding agents, copied into a worktree for the duration o
 
 Without them an agent would run without its hooks and permissions. They may contain secrets, so the
 copies are hidden from git: untracked ones by an ignore file, tracked ones by `skip-worktree`.
+The worktree of a git hook gets the hook's uncommitted helpers; nothing is committed from it.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import json
 import os
 import re
 import shutil
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -35,6 +37,11 @@ SETTINGS: Final = (
     "CLAUDE.md",
     "CLAUDE.local.md",
     "GEMINI.md",
+)
+#: Where hook managers keep helpers and personal settings, besides the hooks folder.
+_HOOK_FILES: Final = (
+    *(".husky", ".huskyrc*", ".lefthook*", "lefthook*.yml", "lefthook*.yaml", "lefthook*.toml"),
+    *("lefthook*.json", ".config/lefthook*", ".pre-commit-config.yaml"),
 )
 _MANIFEST: Final = "mesh-copies.json"
 _IGNORE: Final = "mesh-ignore"
@@ -68,6 +75,21 @@ def copy_in(worktree: Worktree) -> None:
         for copy in (directory / _ORIGINALS / name, worktree.folder / name):
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(top / name, copy)
+
+
+def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:
+    """Copy the untracked files that the hooks in the folder *hooks* may need, and `mesh.copy`."""
+    repository = worktree.repository
+    inside = os.path.relpath(repository.top / hooks, repository.top)
+    named = [*repository.setting("mesh.copy"), *[inside] * (inside != ".")]
+    literal = [f":(literal){name}" for name in named if _is_inside(worktree.folder, name)]
+    for name in repository.git.paths("ls-files", "--others", "--", *_HOOK_FILES, *literal):
+        source, copy = repository.top / name, worktree.folder / name
+        # The commit decides what is in the worktree, and its own files count.
+        if source.is_file() and _is_inside(worktree.folder, name) and not os.path.lexists(copy):
+            with suppress(FileExistsError, NotADirectoryError):
+                copy.parent.mkdir(parents=True, exist_ok=True)
+                shutil.copy(source, copy)
 
 
 def environment(worktree: Worktree) -> dict[str, str]:

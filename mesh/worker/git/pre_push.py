@@ -18,7 +18,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from mesh.core.errors import Unavailable
-from mesh.worker.git import hooks
+from mesh.worker.git import hooks, local_files
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
@@ -72,6 +72,7 @@ class PrePush:
                 result = prepare(worktree, shell, self.setup)
             step = "the set-up for the pre-push hook" if result else "the pre-push hook"
             if result is None:
+                local_files.copy_for_hooks(worktree, folder)
                 line, hook = update_line(commit, branch, old), self._place(folder, worktree)
                 argv = ("sh", "-c", _LAUNCHER, line, str(hook), self.via, self._url())
                 result = shell.run(argv, worktree.folder)
