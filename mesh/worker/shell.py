@@ -13,7 +13,7 @@ from attrs import field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
-from mesh.worker import confinement
+from mesh.worker import confinement, own_code
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.plain import Tail
 from mesh.worker.process import REDIRECTING, SupervisedProcess
@@ -29,6 +29,11 @@ TIMEOUT_S: Final = 3_600
 def mask(text: str) -> str:
     """Return *text* with secrets hidden: those in the environment, and well-known key formats."""
     return Masker(os.environ).mask(text)
+
+
+def command_of(check: str | None) -> str | None:
+    """Return the check as it may be stored in the log."""
+    return check and mask(check)[:1_000]
 
 
 @frozen
@@ -63,6 +68,7 @@ class Shell:
         folder: Path,
         *,
         environment: Mapping[str, str] | None = None,
+        further: Mapping[str, str] | None = None,
         echo: Callable[[str], object] | None = None,
     ) -> ShellResult:
         """
@@ -71,7 +77,9 @@ class Shell:
         Args:
             command: What to run.
             folder: Its working directory.
-            environment: Default: that of this process, without what redirects git.
+            environment: Default: that of this process, without what redirects git, and with
+                what makes a worktree's commands use its own code.
+            further: Variables to add to the default.
             echo: Receives the output as it arrives, unmasked. The command then keeps the terminal.
 
         Raises:
@@ -85,6 +93,7 @@ class Shell:
             argv, command = command, shlex.join(command)
         if environment is None:
             environment = {k: v for k, v in os.environ.items() if k not in REDIRECTING}
+            argv, environment = own_code.redirect(argv, {**environment, **(further or {})}, folder)
 
         def on_output(_: Stream, text: str) -> None:
             output.add(text)

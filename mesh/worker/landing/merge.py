@@ -9,6 +9,7 @@ from typing import Final
 
 from attrs import define, evolve
 
+from mesh.worker import own_code
 from mesh.worker.git.leftovers import checks_stem
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import MECHANICAL
@@ -77,10 +78,13 @@ class Merger:
         """
         Run the check on a clean checkout of *commit*; return the last step, or a failed one.
 
-        Raises LanderFailed instead if it failed on a machine that is in trouble.
+        Raises LanderFailed instead if it failed on a machine that is in trouble, and
+        ChecksCheckout if it has tested the user's checkout.
         """
         assert self.check is not None
-        run = self._prepare(commit) or self.shell.run(self.check, self.worktree.folder)
+        if (run := self._prepare(commit)) is None:
+            with own_code.watched(self.check, self.worktree.repository.top) as variables:
+                run = self.shell.run(self.check, self.worktree.folder, further=variables)
         if run.has_failed:
             if not (self.worktree.folder / ".git").exists():
                 raise LanderFailed(
