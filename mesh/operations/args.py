@@ -172,6 +172,7 @@ class ChangeBeginArgs(TypedDict):
     pull_request: bool
     protect: tuple[str, ...]
     checked: bool
+    command: str | None
 
 
 class ChangeCheckArgs(TypedDict):
@@ -651,6 +652,7 @@ class LandingReceiptArgs(TypedDict):
     tree: str | None
     command: str | None
     outcome: Literal["passed", "failed", "unchecked"]
+    project_check: str | None
     found: bool
     flaky: bool
     check_files: tuple[str, ...]

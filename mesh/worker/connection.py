@@ -10,7 +10,7 @@ from typing import Any, Final, TypeVar
 from attrs import field, frozen
 
 from mesh.api.socket import client
-from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable
+from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable, UsageError
 from mesh.core.sessions import Process
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home
@@ -113,6 +113,9 @@ class Connection:
         try:
             return self._send(operation, arguments, timeout_s)
         except MeshError as error:
+            newer = legacy_node.DISPENSABLE.get(operation, "")
+            if error.code == UsageError.code and arguments.get(newer):
+                return self._call_once(operation, {**arguments, newer: None}, timeout_s=timeout_s)
             substitute = legacy_node.SUBSTITUTES.get(operation)
             if substitute is None or error.code != NotFound.code:
                 raise

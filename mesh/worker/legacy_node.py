@@ -1,7 +1,8 @@
 """
 Substitutes for the `worker_*` operations on a node of 0.1.0 that is still up after an upgrade.
 
-They poll with its operations, so `mesh work` keeps working in the meantime.
+They poll with its operations, so `mesh work` keeps working in the meantime. Later nodes only lack
+some arguments.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from mesh.core.workers import FREE_RELEASES_MAX, ClaimState
 Send = Callable[[str, Mapping[str, Any]], Any]
 
 _POLL_S: Final = 1.0
+#: The argument of an operation that nodes before 0.4.0 refuse, and that a worker can do without.
+DISPENSABLE: Final = {"change_begin": "command", "landing_receipt": "project_check"}
 
 
 def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:

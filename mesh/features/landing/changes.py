@@ -110,6 +110,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             "repository": repository,
             # A retry on a worker without a check must not escape the one that failed.
             "checked": args["checked"] or (earlier is not None and earlier["checked"]),
+            "check": args["command"] or (earlier["check"] if earlier else None),
             "protect": sorted({*args["protect"], *(earlier["protect"] if earlier else ())}),
             "round": reopened_hlc(task_state),
             "pull_request": args["pull_request"]

@@ -74,6 +74,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     Attributes:
         key: Identifies its landing in the target's history. It is the same if two workers did the
             task concurrently.
+        check: The check of its worker, if that is known.
         lander: Who has claimed it; `is_held` means that this is not the caller.
         is_repair: It is meant to make a failing target pass.
         receipts: The commits for which landers have written a receipt.
@@ -83,6 +84,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     commit: str | None
     by: str
     needs_check: bool
+    check: str | None
     protect: list[str]
     is_held: bool
     lander: str | None
@@ -149,6 +151,7 @@ def _queued(
         "commit": commit_in(delivery.document.get("commit")),
         "by": str(delivery.document.get("by")),
         "needs_check": target["checked"],
+        "check": target["check"],
         "protect": target["protect"],
         "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
         "lander": None if claim is None else holder_name(context, claim),

@@ -50,6 +50,7 @@ class Receipt(TypedDict):
     Attributes:
         delivered: The task's commit.
         tree: The tree of `commit`, on which `command` ran.
+        project_check: The project file's check, if the lander knew it.
         outcome: `passed`, `failed` or, without a command, `unchecked`.
         found: The work was on the target already, so the check ran after the push.
         flaky: The check failed once on this tree before it passed.
@@ -60,6 +61,7 @@ class Receipt(TypedDict):
     delivered: str | None
     tree: str | None
     command: str | None
+    project_check: str | None
     outcome: str
     found: bool
     flaky: bool
@@ -94,6 +96,7 @@ def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArg
         "attempt": delivery["attempt"],
         "tree": args["tree"],
         "command": args["command"],
+        "project_check": args["project_check"],
         "outcome": args["outcome"],
         "found": args["found"],
         "flaky": args["flaky"],
@@ -129,6 +132,7 @@ def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
                 "delivered": commit_in(stored.get("delivered")),
                 "tree": commit_in(stored.get("tree")),
                 "command": text_in(stored.get("command")),
+                "project_check": text_in(stored.get("project_check")),
                 "outcome": text_in(stored.get("outcome")) or "unchecked",
                 "found": stored.get("found") is True,
                 "flaky": stored.get("flaky") is True,

@@ -36,6 +36,8 @@ class Target(TypedDict):
     via: str | None
     repository: str | None
     checked: bool
+    #: That command, if the worker's version reports it. It is compared, and never run.
+    check: str | None
     #: The patterns of the files whose changes must wait for a person.
     protect: list[str]
     round: int
@@ -111,6 +113,7 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
         "repository": commit_in(pull_request or stored.get("repository")),
         "pull_request": bool(pull_request),
         "checked": stored.get("checked") is True,
+        "check": text_in(stored.get("check")),
         "protect": list(map(str, protect)) if isinstance(protect, list) else [],
         "round": abs(number) if type(number) is int else 0,
     }
@@ -118,6 +121,8 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
 
 def target_write(task_id: WorknodeId, target: Target) -> Write:
     stored: dict[str, object] = {key: it for key, it in target.items() if key != "pull_request"}
+    if target["check"] is None:
+        del stored["check"]
     if target["pull_request"]:
         stored |= {"repository": _NO_REPOSITORY, "pull_request": target["repository"] or True}
     return SetRegister(task_id, NS_PLAIN, LAND, from_json(stored))

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Literal, TypedDict, assert_never
 
 from capability.ids import WorknodeId
+from mesh.core.checks import differences
 from mesh.features.agents.usage import runs_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import (
@@ -15,7 +16,7 @@ from mesh.features.landing.receipts import (
     receipt_of,
     receipts_of,
 )
-from mesh.features.landing.records import landing_of
+from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import is_landed_despite_cancellation
@@ -35,7 +36,14 @@ class LandingView(TypedDict):
 class Flag(TypedDict):
     """Something unusual about a task's work."""
 
-    code: Literal["despite_cancellation", "check_failed", "check_changed", "flaky", "no_verdict"]
+    code: Literal[
+        "despite_cancellation",
+        "check_failed",
+        "check_changed",
+        "check_differs",
+        "flaky",
+        "no_verdict",
+    ]
     message: str
 
 
@@ -105,6 +113,10 @@ def _landing_flags(
         yield {"code": "check_failed", "message": "its check failed after it was pushed"}
     if files := ", ".join(receipt["check_files"]):
         yield {"code": "check_changed", "message": f"changes the check itself: {files}"}
+    target = target_of(replica, task_id)
+    worker, project = target["check"] if target else None, receipt["project_check"]
+    for text in differences(receipt["command"], worker=worker, project=project):
+        yield {"code": "check_differs", "message": f"another check: its lander {text}"}
     if receipt["flaky"]:
         yield {"code": "flaky", "message": "flaky: the check failed once, then passed"}
 

@@ -146,6 +146,7 @@ _STEPS: Final = (
                 "task's work before it is merged and pushed."
             ),
         ),
+        _COMMAND,
         answer="`branch, recorded_branch, change, prerequisites, former_bases, waits_for, "
         "is_refused`",
     ),
@@ -237,6 +238,7 @@ _STEPS: Final = (
             choices=("passed", "failed", "unchecked"),
             help="The outcome of the check.",
         ),
+        Argument("project_check", bytes_max=4_000, help="The project file's check, masked."),
         _flag("found", "The commit is on the target already."),
         _flag("flaky", "The check failed once before it passed."),
         Argument("check_files", "texts", default=(), help="Changed files that define the check."),

@@ -17,10 +17,11 @@ from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
 from mesh.worker.landing.route import Candidate, Proposed
-from mesh.worker.landing.target import TargetJudge, command_of
+from mesh.worker.landing.target import TargetJudge
 from mesh.worker.landing.vetting import Rejected, Vetted
 from mesh.worker.protocols import as_pairs
 from mesh.worker.queue.turn import Raced
+from mesh.worker.shell import command_of
 
 if TYPE_CHECKING:
     from mesh.features.landing.pull_request_steps import PullRequestBrief

@@ -24,7 +24,7 @@ from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
 from mesh.worker.protocols import Abort, Assignment, Client, Outcome, Report
-from mesh.worker.shell import Shell, mask
+from mesh.worker.shell import Shell, command_of, mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.changes import StartingPoint
@@ -75,6 +75,7 @@ class GitWorkspace:
         arguments: dict[str, Any] = {"repository": self.identity}
         if (remote := self.remote) is not None:
             arguments |= {"target": remote.branch, "via": remote.via, "checked": bool(self.check)}
+            arguments["command"] = command_of(self.check)
             arguments["protect"] = list(self.protect) or None
             arguments["pull_request"] = self.needs_pull_request or None
         return arguments

@@ -21,12 +21,12 @@ from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.repository import Busy
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
-from mesh.worker.landing.target import TargetJudge, command_of, quoted
+from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.outcome_sender import note_call
 from mesh.worker.protocols import Assignment, Client, Outcome, Report
 from mesh.worker.queue import turn as steps
-from mesh.worker.shell import ShellResult, mask
+from mesh.worker.shell import ShellResult, command_of, mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.changes import StartingPoint

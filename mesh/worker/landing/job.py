@@ -14,6 +14,7 @@ from mesh.worker.git import leftovers
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import VIA_MESH
 from mesh.worker.git.repository import Repository
+from mesh.worker.landing import other_checks
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher
 from mesh.worker.landing.role import RoleHolder
@@ -103,6 +104,12 @@ class LandingJob:
 
     def step(self, client: Client, note: Callable[[str], None] | None = None) -> bool:
         """Do what can be done now; return whether a delivery is still expected to land."""
+        lands = self.role is not None or self.lander.remote.via != VIA_MESH
+
+        def warn() -> None:
+            if lands and note is not None:
+                for line in other_checks.warnings(self.lander.check, self.lander.delivered_checks):
+                    note(line)
 
         def upkeep() -> None:
             try:
@@ -114,9 +121,10 @@ class LandingJob:
                 if (error := as_mesh_error(caught)).code == Conflict.code:
                     raise
                 (note or client.echo)(f"landing: {error.message}")
+            warn()
 
         upkeep()
-        if self.role is not None or self.lander.remote.via != VIA_MESH:
+        if lands:
             self.waiting = len(self.lander.land_all(client, upkeep))
         return self.is_expecting(client)
 

@@ -28,14 +28,14 @@ from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.protection import Held
 from mesh.worker.landing.push import Direct
 from mesh.worker.landing.route import Route
-from mesh.worker.landing.target import TargetBranch, TargetJudge, command_of
+from mesh.worker.landing.target import TargetBranch, TargetJudge
 from mesh.worker.landing.turn_runner import NotPublished, PrerequisitePending, TurnRunner
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.pool import Pool
 from mesh.worker.protocols import Client
 from mesh.worker.queue.schedule import LASTING_RETRY_S_MAX, Blame, Entry, TargetFails, Trouble
-from mesh.worker.shell import Shell
+from mesh.worker.shell import Shell, command_of
 
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
@@ -60,6 +60,7 @@ class Lander:
     Attributes:
         open_merger: Returns the worktree of the job with this number.
         counts: Turns by outcome: landed, unchanged, proposed or returned.
+        delivered_checks: The workers' checks that it has met in the queue.
     """
 
     target: TargetBranch
@@ -70,6 +71,7 @@ class Lander:
     counts: Counter[str] = field(factory=Counter)
     route: Route = field(factory=Direct)
     setup: str | None = None
+    delivered_checks: frozenset[str | None] = field(default=frozenset(), init=False)
     _watch_at_s: float | None = None
     #: The checks of a failing target that could not be made.
     _rechecks: Backoff = field(factory=Backoff)
@@ -95,6 +97,7 @@ class Lander:
 
     def queue(self, client: Client) -> list[QueuedDelivery]:
         queue = client.call("landing_queue", self.target.selection)
+        self.delivered_checks |= {delivery.get("check") for delivery in queue}
         with self.target.lock:
             self.target.schedule.observe(list(map(_entry, queue)))
         return queue

@@ -17,7 +17,7 @@ from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.queue.schedule import Blame, LanderPaused, Schedule, TargetFails
-from mesh.worker.shell import ShellResult, mask
+from mesh.worker.shell import ShellResult, command_of, mask
 
 #: Output quoted in the log. The attached file has more.
 _QUOTED_CHARACTERS_MAX: Final = 2_900
@@ -132,11 +132,6 @@ class TargetJudge:
 
 def _where() -> str:
     return " in the sandbox" if confinement.is_confined() else ""
-
-
-def command_of(check: str | None) -> str | None:
-    """Return the check as it may be stored in the log."""
-    return check and mask(check)[:1_000]
 
 
 def quoted(run: ShellResult) -> str:

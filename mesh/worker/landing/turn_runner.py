@@ -17,12 +17,12 @@ from mesh.worker.landing import vetting, waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
 from mesh.worker.landing.route import Candidate, Destination, Ending, Landed, Proposed
-from mesh.worker.landing.target import CheckCannotRun, TargetJudge, command_of, quoted
+from mesh.worker.landing.target import CheckCannotRun, TargetJudge, quoted
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
-from mesh.worker.shell import ShellResult, mask
+from mesh.worker.shell import ShellResult, command_of, mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.credits import Credits

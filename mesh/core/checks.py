@@ -1,0 +1,14 @@
+"""Comparing a lander's check with those of a task's worker and of the project."""
+
+from __future__ import annotations
+
+
+def differences(check: str | None, *, worker: str | None, project: str | None) -> list[str]:
+    """Return a phrase with both commands for each one that *check* differs from but for spacing."""
+    own = f"checks with `{check}`" if check else "has no check"
+    others = {"the task's worker": worker, "the project": project}
+    return [
+        f"{own}, but {whose} has `{other}`"
+        for whose, other in others.items()
+        if other and other.split() != (check or "").split()
+    ]
