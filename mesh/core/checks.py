@@ -6,7 +6,7 @@ from __future__ import annotations
 def differences(check: str | None, *, worker: str | None, project: str | None) -> list[str]:
     """Return a phrase with both commands for each one that *check* differs from but for spacing."""
     own = f"checks with `{check}`" if check else "has no check"
-    others = {"the task's worker": worker, "the project": project}
+    others = {"the project": project} | ({} if worker == project else {"a task's worker": worker})
     return [
         f"{own}, but {whose} has `{other}`"
         for whose, other in others.items()

@@ -108,7 +108,8 @@ class LandingJob:
 
         def warn() -> None:
             if lands and note is not None:
-                for line in other_checks.warnings(self.lander.check, self.lander.delivered_checks):
+                checks = self.lander.check, self.lander.delivered_checks
+                for line in other_checks.warnings(self.repository, *checks):
                     note(line)
 
         def upkeep() -> None:

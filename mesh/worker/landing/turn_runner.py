@@ -15,6 +15,7 @@ from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import name_files
 from mesh.worker.landing import vetting, waits
 from mesh.worker.landing.check_files import check_files
+from mesh.worker.landing.other_checks import project_check
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
 from mesh.worker.landing.route import Candidate, Destination, Ending, Landed, Proposed
 from mesh.worker.landing.target import CheckCannotRun, TargetJudge, quoted
@@ -317,6 +318,7 @@ class TurnRunner:
         merger = self.judge.merger
         what = {"delivered": self.delivery["commit"] or commit, "commit": commit}
         checked = {"tree": merger.tree_of(commit), "command": command_of(merger.check)}
+        checked["project_check"] = project_check(self._remote.repository)
         self._client.call("landing_receipt", {**self._task, **what, **checked, **details})
 
     def _found(self, commit: str, merged: str) -> Landed:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.worker.project.acceptance import accept
+
 
 @pytest.mark.parametrize(("check", "differs"), [("true lint", True), ("true  test ", False)])
 def test_a_lander_with_another_check_warns_and_its_landing_is_flagged(worker, check, differs):
@@ -20,3 +22,16 @@ def test_a_lander_with_another_check_warns_and_its_landing_is_flagged(worker, ch
     assert bool(notes) == differs
     for text in (*notes, *(flag["message"] for flag in shown["flags"])):
         assert "`true lint`" in text and "`true test`" in text
+
+
+@pytest.mark.parametrize("check", ["true lint", None])
+def test_a_lander_warns_at_its_start_if_the_project_has_another_check(worker, check):
+    member, notes = worker(branch="main", check=check), []
+    accept(member.workspace.repository, {"check": "true test"})
+    member.landing.step(member.client, notes.append)
+    assert notes and all("the project has `true test`" in note for note in notes)
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    member.land()
+    (flag,) = member.client.show(task)["flags"]
+    assert "`true test`" in flag["message"] and (check or "no check") in flag["message"]
