@@ -69,7 +69,8 @@ def _account(summary: dict[str, Any] | None) -> list[str]:
     if summary is None or not summary["usage"]["runs"]:
         return []
     unusual = [f"{len(summary[name])} {name}" for name in ("flagged", "returned") if summary[name]]
-    done = f"{summary['done']['count']} done{landing_counts(summary)}"
+    count = summary["done"]["count"] - summary.get("checks_done", 0)
+    done = f"{count} done{landing_counts(summary)}"
     return [", ".join([done, *unusual]), usage_line(summary["usage"])]
 
 

@@ -165,7 +165,8 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
         lines.append(f"            answer with: mesh answer {short(dict(item))} TEXT")
     for alert in item.get("escalations", ()):
         lines.append(f"  escalated {short(alert)}  {one_line(alert['title'])}")
-    if item.get("failure") and item["status"] != "completed":
+    has_recovered = item.get("status") == "completed" or item.get("stage") in {"review", "landing"}
+    if item.get("failure") and not has_recovered:
         first, *rest = item["failure"].splitlines()
         lines += [f"  failure   {first}", *(f"            {line}" for line in rest)]
     attempts = item.get("attempts", ())

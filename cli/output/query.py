@@ -7,13 +7,15 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cli.output.policy import usage_line
-from cli.output.render import one_line, or_dash, table, truncate
-from cli.output.reporting import cause_lines, flag_texts, queues, task_line
+from cli.output.render import cell_width, one_line, or_dash, pad, table, terminal_width, truncate
+from cli.output.reporting import cause_lines, fitted, flag_texts, plain, queues, task_lines
 from cli.output.tree import list_
 from mesh.core.durations import span
+from mesh.core.report_texts import counted, model_name, model_outcomes, progress
 
-#: The length of the longest bar, in characters.
+#: The length of the longest bar, in characters, and of what stands before it.
 _BAR: Final = 30
+_BAR_LABEL: Final = 23
 #: Tasks named in each list of a report.
 _TASKS_SHOWN: Final = 20
 _LANDINGS: Final = {
@@ -27,21 +29,23 @@ _LANDINGS: Final = {
 
 
 def report(data: dict[str, Any]) -> str:
-    """Render `mesh report`: what needs a person, what was finished, what was unusual, the cost."""
+    """Render `mesh report`: what needs a person, what is done, what was unusual, the cost."""
     if "queues" in data:
         return queues(data["queues"])
-    percent = "" if data["percent"] is None else f", {data['percent']} % done"
-    tasks = f"{data['tasks']} task{'' if data['tasks'] == 1 else 's'}"
-    counts = data.get("by_stage") or data["by_status"]
+    # Older nodes send no `work`, and count checks as tasks.
+    work = data.get("work", data)
+    percent = "" if work["percent"] is None else f", {work['percent']} % done"
+    counts = work["by_stage"] if "by_stage" in work else data["by_status"]
     when = f" since {data['since'][:10]}" if data["since"] else ""
-    lines = [f"{one_line(data['of']['title'])}: {tasks}{percent}"]
-    # Older nodes send neither `causes` nor the account of landings.
+    lines = [f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
+    lines += [progress(work)] if "work" in data and work["tasks"] else []
+    # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
-        lines += _causes(data["causes"])
+        lines += _causes(data["causes"], _behind(work))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
-    lines += ["", f"finished{when}: {data['finished']}{landing_counts(data)}"]
-    lines += _finished(data["last"], data["finished"])
+    lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
+    lines += _done([task for task in data["last"] if not task.get("is_check")], work["finished"])
     lines += _listed(
         f"goals{when}", data.get("goals", []), lambda goal: goal["judgement"]["summary"]
     )
@@ -52,28 +56,63 @@ def report(data: dict[str, Any]) -> str:
     if data.get("duplicates"):
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
         for row in data["duplicated"][:_TASKS_SHOWN]:
-            lines.append(f"  {row['short']}  {row['why']:<20}  {one_line(row['title'])}")
+            lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
     if data.get("usage", {}).get("runs"):
         lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
-    lines += ["", "finished by:"] if data["by"] else []
-    for row in data["by"]:
-        who = f"{one_line(row['who'])}{' (agent)' if row['is_agent'] else ''}"
-        lines.append(f"  {row['finished']:>6}  {who:<30} {span(row['took_s'])}")
+        lines += _models(data.get("models", []))
+    lines += _contributions(work["by"])
     lines += ["", "stages now:"] if counts else []
-    most = max(counts.values(), default=1)
+    most, bar = max(counts.values(), default=1), min(_BAR, terminal_width() - _BAR_LABEL)
     for status, count in counts.items():
-        lines.append(f"  {or_dash(status):<12} {count:>6}  {'█' * max(1, _BAR * count // most)}")
+        lines.append(f"  {or_dash(status):<12} {count:>6}  {'█' * max(1, bar * count // most)}")
     if data["estimate_s"]:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
-    return "\n".join(lines)
+    return fitted(lines)
 
 
-def _causes(causes: list[dict[str, Any]]) -> list[str]:
-    urgent = [f"  {line}" for line in cause_lines(c for c in causes if c["needs_person"])]
-    others = [f"  {line}" for line in cause_lines(c for c in causes if not c["needs_person"])]
-    lines = ["", "needs a person:", *urgent] if urgent else ["", "nothing needs a person"]
+def _causes(causes: list[dict[str, Any]], behind: list[str]) -> list[str]:
+    ranked = sorted(
+        causes, key=lambda cause: (not cause["is_alert"], -(cause.get("holds_up") or 0))
+    )
+    urgent = list(cause_lines((c for c in ranked if c["needs_person"]), "  "))
+    others = list(cause_lines((c for c in ranked if not c["needs_person"]), "  "))
+    lines = ["", "needs a person:", *urgent] if urgent else []
+    lines += behind if urgent or behind else ["", "nothing needs a person"]
     return lines + (["", "waiting:", *others] if others else [])
+
+
+def _behind(work: dict[str, Any]) -> list[str]:
+    """List the finished tasks that need no person themselves, but wait for a task that does."""
+    tasks = [task for task in work.get("awaiting", ()) if task["behind"]]
+    is_whole = not tasks or len(work["awaiting"]) >= work["awaiting_person"]
+    lines = ["", f"finished, but held up: {'' if is_whole else 'at least '}{len(tasks)}"]
+    for task in tasks[:_TASKS_SHOWN]:
+        pull = f"#{pull['number']}, " if (pull := task["pull_request"]) else ""
+        lines += task_lines("  ", task, f"  ({pull}behind {task['behind']['short']})")
+    if len(tasks) > _TASKS_SHOWN:
+        lines.append(f"  and {len(tasks) - _TASKS_SHOWN} more: mesh report --queue")
+    return lines if tasks else []
+
+
+def _models(models: list[dict[str, Any]]) -> list[str]:
+    lines = []
+    for model in models:
+        name, used = plain(model_name(model)), usage_line(model["usage"])
+        whole = f"  {name}: {used}; {model_outcomes(model)}"
+        is_short = cell_width(whole) <= terminal_width()
+        lines += [whole] if is_short else [f"  {name}: {used}", f"    {model_outcomes(model)}"]
+    return lines
+
+
+def _contributions(rows: list[dict[str, Any]]) -> list[str]:
+    names = [f"{plain(row['who'])}{' (agent)' if row['is_agent'] else ''}" for row in rows]
+    width = max(map(cell_width, names), default=0)
+    lines = [
+        f"  {row['finished']:>6}  {pad(name, width)}  {span(row['took_s'])}"
+        for name, row in zip(names, rows, strict=True)
+    ]
+    return ["", "done by:", *lines] if rows else []
 
 
 def landing_counts(data: dict[str, Any]) -> str:
@@ -83,25 +122,25 @@ def landing_counts(data: dict[str, Any]) -> str:
     return text and f" ({'of the latest: ' if data['is_partial'] else ''}{text})"
 
 
-def _finished(tasks: list[dict[str, Any]], total: int) -> list[str]:
-    lines = []
-    for task in tasks[:_TASKS_SHOWN]:
+def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
+    lines, shown = [], tasks[:_TASKS_SHOWN]
+    for task in shown:
         took = "" if task["took_s"] is None else span(task["took_s"])
         how = task["landing"]["summary"] if task.get("landing") else ""
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")
-        how = ", ".join(filter(None, (one_line(how), "flagged" if task.get("flags") else "")))
-        title = truncate(one_line(task["title"]))
+        how = ", ".join(filter(None, (plain(how), "flagged" if task.get("flags") else "")))
         link = f"  {pull['url']}" if (pull := task.get("pull_request")) else ""
-        lines.append(f"  {task['short']}  {took:>7}  {title}{how and f'  ({how})'}{link}")
-    if total > _TASKS_SHOWN:
-        lines.append(f"  and {total - _TASKS_SHOWN} more: mesh list --stage done")
+        lines += task_lines("  ", task, f"{how and f'  ({how})'}{link}", column=f"{took:>7}  ")
+    if total > len(shown):
+        lines.append(f"  and {total - len(shown)} more: mesh list --stage done")
     return lines
 
 
 def _listed(
     title: str, tasks: list[dict[str, Any]], describe: Callable[[dict[str, Any]], str]
 ) -> list[str]:
-    lines = [f"  {task_line(task)}: {describe(task)}" for task in tasks[:_TASKS_SHOWN]]
+    shown = tasks[:_TASKS_SHOWN]
+    lines = [line for task in shown for line in task_lines("  ", task, message=describe(task))]
     if len(tasks) > _TASKS_SHOWN:
         lines.append(f"  and {len(tasks) - _TASKS_SHOWN} more: mesh report --json")
     return ["", f"{title}: {len(tasks)}", *lines] if tasks else []
@@ -109,7 +148,9 @@ def _listed(
 
 def _returns(task: dict[str, Any]) -> str:
     causes = ", ".join(f"{count} {one_line(cause)}" for cause, count in task["returns"].items())
-    return f"{causes}; now {task['stage']}; last: {truncate(one_line(task['reason']), 100)}"
+    has_recovered = task["stage"] in {"review", "landing", "done"}
+    reason = "" if has_recovered else f"; last: {truncate(plain(task['reason']), 100)}"
+    return f"{causes}; now {task['stage']}{reason}"
 
 
 def _failed(tasks: list[dict[str, Any]], total: int) -> list[str]:

@@ -49,7 +49,7 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
     if not cells:
         return ""
     all_rows = [list(header), *cells]
-    widths, width = _widths(all_rows), _terminal_width()
+    widths, width = _widths(all_rows), terminal_width()
     lines = []
     for row in all_rows:
         line = "  ".join(pad(cell, widths[i]) for i, cell in enumerate(row)).rstrip()
@@ -60,14 +60,15 @@ def table(rows: Iterable[Sequence[object]], header: Sequence[str]) -> str:
 def fits(rows: Sequence[Sequence[str]], header: Sequence[str]) -> bool:
     """Whether `table` would print these rows without truncation."""
     widths = _widths([header, *rows])
-    return sum(widths) + 2 * (len(widths) - 1) <= _terminal_width()
+    return sum(widths) + 2 * (len(widths) - 1) <= terminal_width()
 
 
 def _widths(rows: Sequence[Sequence[str]]) -> list[int]:
     return [max(map(cell_width, column)) for column in zip(*rows, strict=True)]
 
 
-def _terminal_width() -> int:
+def terminal_width() -> int:
+    """Return the terminal's columns, or a huge number if the output goes elsewhere."""
     # Like `shutil.get_terminal_size`, but importing shutil loads the archive modules.
     if (columns := os.environ.get("COLUMNS", "")).isdecimal() and int(columns):
         return int(columns)
@@ -86,19 +87,41 @@ def or_dash(value: object, unit: str = "") -> str:
 
 def truncate(text: str, width_max: int = _TITLE_CHARACTERS) -> str:
     """Shorten *text* to at most *width_max* terminal cells, never within a character."""
-    if cell_width(text) <= width_max:
-        return text
+    return text if cell_width(text) <= width_max else _head(text, width_max - 1) + "…"
+
+
+def _head(text: str, room: int) -> str:
     if not re.search(_MAYBE_WIDE, text):
-        return text[: width_max - 1] + "…"
+        return text[:room]
     import wcwidth  # noqa: PLC0415 - slow to import
 
-    head, room = "", width_max - 1
+    head = ""
     for grapheme in wcwidth.iter_graphemes(text):
         room -= cell_width(grapheme)
         if room < 0:
             break
         head += grapheme
-    return head + "…"
+    return head
+
+
+def wrap(line: str, width: int) -> list[str]:
+    """
+    Break *line* into lines of at most *width* cells, between words where that is possible.
+
+    The further lines are indented by two more cells than the first.
+    """
+    if cell_width(line) <= width:
+        return [line]
+    text = line.lstrip(" ")
+    indent = min(len(line) - len(text), width // 4)
+    lines, start = list[str](), " " * indent
+    while cell_width(text) > (room := max(2, width - len(start))):
+        head = _head(text, room) or text[0]
+        if text[len(head) : len(head) + 1] != " " and " " in head:
+            head = head.rpartition(" ")[0]
+        lines.append(start + head.rstrip(" "))
+        text, start = text[len(head) :].lstrip(" "), " " * (indent + 2)
+    return [*lines, start + text] if text else lines
 
 
 def elapsed(seconds: float) -> str:

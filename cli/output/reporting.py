@@ -2,19 +2,34 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from cli.output.render import elapsed, one_line, seconds_since, table, truncate
+from cli.output.render import (
+    cell_width,
+    elapsed,
+    one_line,
+    seconds_since,
+    table,
+    terminal_width,
+    truncate,
+    wrap,
+)
+from mesh.core.report_texts import by_machine, holds_up
 
 _MESSAGE_CHARACTERS: Final = 300
 #: Where a cause has one message for all its tasks, a few of them are enough.
 _EXAMPLES_MAX: Final = 5
+#: A title is not shortened further than this to keep a note on its line.
+_TITLE_CELLS_MIN: Final = 24
+_COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
+_UNPRINTED: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 def brief_message(text: str) -> str:
     """Fit a message into a line. Of several lines, the last often has the error itself."""
-    first, *rest = [line.strip() for line in text.splitlines() if line.strip()] or [""]
+    first, *rest = [*filter(None, map(plain, text.splitlines()))] or [""]
     if len(whole := " ".join([first, *rest])) <= _MESSAGE_CHARACTERS or not rest:
         return truncate(whole, _MESSAGE_CHARACTERS)
     return " … ".join(truncate(line, _MESSAGE_CHARACTERS // 2) for line in (first, rest[-1]))
@@ -35,24 +50,57 @@ def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
     ]
 
 
-def cause_lines(causes: Iterable[Mapping[str, Any]]) -> Iterator[str]:
-    """Yield each cause, the tasks that it holds up, and the next step."""
+def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterator[str]:
+    """Yield each cause, its tasks, how many others those hold up, and the next step."""
     for cause in causes:
         tasks, count = cause["tasks"], cause["count"]
         is_list = any(task["message"] for task in tasks)
-        yield (
-            f"{cause['message']}: {count}"
-            if is_list
-            else brief_message(cause["message"]) + _lasted(cause)
-        )
+        head = f"{cause['message']}: {count}" if is_list else brief_message(cause["message"])
+        lasted = "" if is_list else _lasted(cause)
+        # With one task, its own line has the number. Older nodes send none.
+        total = holds_up(cause.get("holds_up") or 0) if count > 1 else ""
+        yield f"{indent}{by_machine(head)}{lasted}{total and f'; together, this {total}'}"
         shown = tasks if is_list else tasks[:_EXAMPLES_MAX]
         for task in shown:
-            message = f": {brief_message(task['message'])}" if task["message"] else ""
-            yield f"  {task_line(task)}{message}"
+            held = holds_up(task.get("holds_up") or 0)
+            message = by_machine(brief_message(task["message"] or ""))
+            yield from task_lines(f"{indent}  ", task, held and f"  ({held})", message)
         if count > len(shown):
-            yield f"  and {count - len(shown)} more"
+            yield f"{indent}  and {count - len(shown)} more"
         if cause["hint"]:
-            yield f"  → {one_line(cause['hint'])}"
+            yield f"{indent}  → {one_line(cause['hint'])}"
+
+
+def task_lines(
+    indent: str, task: Mapping[str, Any], note: str = "", message: str = "", column: str = ""
+) -> list[str]:
+    """
+    Return a task's id, *column*, title, *note* and *message*.
+
+    The title gives way to the note. A message that does not fit begins a line of its own.
+    """
+    width, head = terminal_width(), f"{indent}{task['short']}  {column}"
+    title, below = truncate(plain(task["title"])), f"{indent}  "
+    room = width - cell_width(head + note)
+    if room >= min(cell_width(title), _TITLE_CELLS_MIN):
+        lines = [f"{head}{truncate(title, room)}{note}"]
+    else:
+        room = max(width - cell_width(head), _TITLE_CELLS_MIN // 2)
+        lines = [head + truncate(title, room), *([below + note.lstrip()] if note else [])]
+    if message and cell_width(f"{lines[-1]}: {message}") <= width:
+        return [*lines[:-1], f"{lines[-1]}: {message}"]
+    return [*lines, below + message] if message else lines
+
+
+def plain(text: str) -> str:
+    """Return *text* on one line, without colours, tabs or anything else of unknown width."""
+    return " ".join(_UNPRINTED.sub(" ", _COLOUR.sub("", text)).split())
+
+
+def fitted(lines: Iterable[str]) -> str:
+    """Join *lines*, wrapped to the terminal's width."""
+    width = terminal_width()
+    return "\n".join(part for line in lines for part in wrap(_UNPRINTED.sub(" ", line), width))
 
 
 def task_line(task: Mapping[str, Any]) -> str:
@@ -105,7 +153,7 @@ def provenance(task: Mapping[str, Any]) -> list[str]:
 
 def queues(found: list[Mapping[str, Any]]) -> str:
     """Render `mesh report --queue`."""
-    return "\n\n".join("\n".join(_queue(queue)) for queue in found) or "nothing is waiting to land"
+    return "\n\n".join(fitted(_queue(queue)) for queue in found) or "nothing is waiting to land"
 
 
 def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
@@ -124,14 +172,14 @@ def _queue(queue: Mapping[str, Any]) -> Iterator[str]:
             task["short"],
             (wait := task["wait"] or {}).get("code", "").replace("_", " "),
             elapsed(seconds_since(wait["since"])) if wait.get("since") else "-",
-            wait.get("by") or "-",
+            by_machine(wait.get("by") or "-"),
             truncate(one_line(task["title"])) + (" (repair)" if task["is_repair"] else ""),
         )
         for place, task in enumerate(queue["tasks"], 1)
     ]
     if rows:
-        yield table(rows, ("#", "ID", "STATE", "FOR", "WHERE", "TITLE"))
+        yield from table(rows, ("#", "ID", "STATE", "FOR", "WHERE", "TITLE")).split("\n")
     if queue["count"] > len(rows):
         yield f"and {queue['count'] - len(rows)} more"
     for wait in obstacles.values():
-        yield from (f"  {line}" for line in wait_lines(wait, None))
+        yield from (f"  {by_machine(line)}" for line in wait_lines(wait, None))

@@ -78,6 +78,16 @@ def worker_name(session: str) -> str:
     return program.partition(".")[2] if program.startswith(f"{DETECTED_PREFIX}worker-") else ""
 
 
+def program_of(session: str) -> str:
+    """Return a detected name's program, without any id: `claude`, `worker` or `NAME worker`."""
+    program = session.removeprefix(DETECTED_PREFIX).partition("=")[0].partition(":")[0]
+    if program.startswith("worker-"):
+        return f"{worker_name(session)} worker".lstrip()
+    # A program numbers its sessions.
+    name, _, number = program.rpartition("-")
+    return name if name and number.isdecimal() else program
+
+
 def as_worker_name(name: str) -> str:
     """Shorten and clean a chosen name, so that it can be part of a job's session."""
     return name and _sanitize(name).encode()[:WORKER_NAME_BYTES_MAX].decode(errors="ignore")

@@ -15,6 +15,7 @@ from typing import Final, assert_never
 
 from attrs import define, evolve, frozen
 
+from mesh.core.excerpts import last_lines
 from mesh.core.workers import ClaimState
 from mesh.worker.protocols import Call, Fault, Outcome, Report
 
@@ -178,7 +179,9 @@ def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call
             arguments = {"result": report.text or None, "folder": folder, **report.done_arguments}
             return Call("done", {"node": task, **arguments})
         case Outcome.TASK_FAILED:
-            reason = report.text if report.is_judged else report.text[-REASON_CHARACTERS_MAX:]
+            reason = (
+                report.text if report.is_judged else last_lines(report.text, REASON_CHARACTERS_MAX)
+            )
             return Call("fail", {"node": task, "reason": reason or None})
         case Outcome.NEEDS_ANSWER if report.text:
             return Call("ask", {"node": task, "text": report.text})

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from attrs import define, field, frozen
 
 from mesh.core.errors import MeshError, NotFound, UsageError
+from mesh.core.excerpts import last_lines, without_first_word
 from mesh.worker.protocols import Assignment, Checkout, Command, Outcome, Report, Stream
 
 #: The exit code by which a command defers its task: EX_TEMPFAIL of sysexits.h.
@@ -20,7 +20,6 @@ OUTPUT_BYTES_MAX: Final = 4_000_000
 _END_BYTES_MAX: Final = 4_096
 #: Of the output in a reason. With its label, it stays within what a task stores.
 REASON_CHARACTERS_MAX: Final = 930
-_FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
 
 
 @define
@@ -39,17 +38,11 @@ class Tail:
 
     def text(self) -> str:
         text = self._data.decode(errors="ignore")
-        return _without_first_word(text) if self._is_cut else text
+        return without_first_word(text) if self._is_cut else text
 
-
-def _without_first_word(text: str) -> str:
-    """
-    Drop the first word of text whose beginning was cut off.
-
-    It might be the rest of a secret, which masking would no longer recognize.
-    """
-    word = _FIRST_WORD.match(text)
-    return text[word.end() :] if word else text
+    def lines(self) -> str:
+        """Return the text without surrounding space, and with a mark if its beginning is lost."""
+        return f"{'… ' * self._is_cut}{self.text().strip()}"
 
 
 @define
@@ -64,13 +57,10 @@ class OutputEnds:
 
     def text(self) -> str:
         """Return standard output, then standard error. Each may use the room left by the other."""
-        output, errors = self._stdout.text().strip(), self._stderr.text().strip()
-        errors = _end(errors, max(REASON_CHARACTERS_MAX // 2, REASON_CHARACTERS_MAX - len(output)))
-        return f"{_end(output, REASON_CHARACTERS_MAX - len(errors))}\n{errors}".strip()
-
-
-def _end(text: str, size: int) -> str:
-    return text if len(text) <= size else _without_first_word(text[len(text) - size :])
+        output, errors = self._stdout.lines(), self._stderr.lines()
+        room = max(REASON_CHARACTERS_MAX // 2, REASON_CHARACTERS_MAX - len(output))
+        errors = last_lines(errors, room)
+        return f"{last_lines(output, REASON_CHARACTERS_MAX - len(errors))}\n{errors}".strip()
 
 
 @define

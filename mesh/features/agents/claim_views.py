@@ -234,6 +234,16 @@ def last_failure(replica: Replica, task: WorknodeId) -> str | None:
     return next((reason for reason in reversed(reasons) if isinstance(reason, str)), None)
 
 
+def standing_failure(replica: Replica, task: WorknodeId) -> str | None:
+    """Return the reason of the task's last result if that is a failure, never of an earlier one."""
+    record = replica.store.worknodes.get(task)
+    results = (step for step in (record.steps if record else ()) if step.code == OP_RESULT)
+    last = max(results, key=lambda step: step.hlc, default=None)
+    if last is None or is_ok(last) or not isinstance(last.value, tuple):
+        return None
+    return last.value[1] if isinstance(last.value[1], str) else None
+
+
 def next_step_hint(status: str, short: str) -> str:
     """Return a hint that names the command to make a task with this *status* claimable again."""
     match status:

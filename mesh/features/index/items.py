@@ -17,16 +17,18 @@ from crdt.cells import LOG, REGISTER, SET, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core import sessions
-from mesh.features.agents.claim_views import claim_for_result
+from mesh.features.agents.claim_views import claim_for_result, current_delivery
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
+from mesh.worknode.delivery import LANDED
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import is_plain_output
@@ -36,7 +38,7 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
-from mesh.worknode.text import Json
+from mesh.worknode.text import Json, to_json
 from mesh.worknode.unfinished import sibling_key
 from mesh.worknode.view import Views, kind_of, status_of
 
@@ -71,6 +73,17 @@ FINISHED_STAGES: Final[Mapping[int, Stage]] = {
 }
 
 
+class Fate(IntEnum):
+    """What became of a run's work."""
+
+    #: It had nothing to land: it reviewed, planned or judged, or changed nothing.
+    OTHER = 0
+    PENDING = 1
+    #: It is the result of a task that is done.
+    LANDED = 2
+    NOT_LANDED = 3
+
+
 class Actor(NamedTuple):
     """Who performed an action: a node's public key, and an agent session on that node."""
 
@@ -93,7 +106,11 @@ class RunFacts(NamedTuple):
     is_counted: bool
     is_done: bool
     has_failed: bool
+    is_agent: bool
+    #: The value of a `Fate`.
+    fate: int
     program: str | None
+    model: str | None
     used: Used
 
 
@@ -134,6 +151,8 @@ class Item:
     words: tuple[str, str, str] | None = None
     tags: str = ""
     state: State = State.OTHER
+    #: It exists to run the gates of its parent.
+    is_check: bool = False
     priority: int = 0
     since_ms: int = 0
     ended_ms: int = 0
@@ -230,7 +249,8 @@ class ItemReader:
             for name in ("labels", "assignees")
             for member in reader.members(NS_PLAIN, name, SET)
         )
-        item.runs = [self._run(item, task, run) for run in runs_of(replica, task)]
+        item.is_check = checked_task(store, task) is not None
+        item.runs = [self._run(item, task, row, run) for run in runs_of(replica, task)]
         state = store.task_state(task)
         if row.is_duplicated and (why := duplication(store.worknodes[task], state)):
             item.duplication = why, max(milliseconds(one.hlc) for one in state.claims.values())
@@ -244,7 +264,7 @@ class ItemReader:
                 actor,
                 at_ms,
                 is_claimed=True,
-                is_agent=_is_by_agent(replica, task, claim),
+                is_agent=is_by_agent(replica, task, claim),
                 took_s=took_s(replica, task),
             )
         elif item.state is State.DONE:
@@ -255,8 +275,8 @@ class ItemReader:
                 actor, at_ms, is_claimed=False, is_agent=False, took_s=None
             )
 
-    def _run(self, item: Item, task: WorknodeId, run: Run) -> RunFacts:
-        last, program = run.result or run.end, run.reported.agent
+    def _run(self, item: Item, task: WorknodeId, row: Row, run: Run) -> RunFacts:
+        last, program, model = run.result or run.end, run.reported.agent, run.reported.model
         return RunFacts(
             actor=item.actor(self._replica.author_of(run.claim.at), run.claim.session),
             at_ms=run.at_ms,
@@ -264,12 +284,33 @@ class ItemReader:
             is_counted=is_counted(self._replica, task, run),
             is_done=run.result is not None and is_ok(run.result),
             has_failed=last is not None and last.code == OP_RESULT and not is_ok(last),
+            is_agent=is_by_agent(self._replica, task, run.claim),
+            fate=int(self._fate(item, task, row, run)),
             program=program and self._hide(program),
+            model=model and self._hide(model),
             used=run.used,
         )
 
+    def _fate(self, item: Item, task: WorknodeId, row: Row, run: Run) -> Fate:
+        replica, state = self._replica, self._replica.store.task_state(task)
+        if item.is_check or row.is_goal:
+            return Fate.OTHER
+        if run.result is not None and state.result is not None and run.result.at == state.result.at:
+            if item.state is not State.DONE:
+                return Fate.PENDING if row.is_open else Fate.NOT_LANDED
+            landing = to_json(read_fields(replica, task).register(NS_PLAIN, LANDED))
+            is_unchanged = isinstance(landing, dict) and not landing.get("merged")
+            return Fate.OTHER if is_unchanged else Fate.LANDED
+        if run.is_delivered:
+            delivery = current_delivery(replica, task) if row.parked else None
+            own = replica.author_of(run.claim.at), run.claim.attempt
+            is_pending = delivery and (replica.author_of(delivery.dot), delivery.attempt) == own
+        else:
+            is_pending = row.is_open and state.holder and state.holder.at == run.claim.at
+        return Fate.PENDING if is_pending else Fate.NOT_LANDED
 
-def _is_by_agent(replica: Replica, task: WorknodeId, claim: Step) -> bool:
+
+def is_by_agent(replica: Replica, task: WorknodeId, claim: Step) -> bool:
     """Whether a claim on *task* was made by an automated agent rather than by a person."""
     if not replica.store.worknodes[task].is_exclusive:
         return claim.value != 0  # Only people's claims have no lease.

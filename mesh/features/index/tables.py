@@ -21,7 +21,7 @@ _ACTORS_CACHED: Final = 16_384
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
 _TABLES: Final = f"""
-    CREATE TABLE item (  -- format 3
+    CREATE TABLE item (  -- format 4
         key INTEGER PRIMARY KEY,
         id BLOB NOT NULL UNIQUE,
         parent BLOB,
@@ -101,6 +101,7 @@ class Facts(NamedTuple):
     runs: list[RunFacts]
     completion: Completion | None
     duplication: tuple[str, int] | None
+    is_check: bool
     amount: float | None
     estimate: int | None
 
@@ -113,13 +114,14 @@ class Facts(NamedTuple):
         """
         try:
             value: Any = decode_trusted(data)
-            status, since_ms, runs, completion, duplication, sums = value
+            status, since_ms, runs, completion, duplication, is_check, sums = value
             return cls(
                 status,
                 since_ms,
                 [RunFacts._make((*run[:-1], Used._make(run[-1]))) for run in runs],
                 completion and Completion._make(completion),
                 duplication,
+                is_check,
                 *(json.loads(sums) if sums else (None, None)),
             )
         except (CodecError, TypeError, ValueError) as error:
@@ -226,6 +228,7 @@ class Tables:
             tuple((keys[run.actor], *run[1:-1], tuple(run.used)) for run in item.runs),
             item.completion and (keys[item.completion.actor], *item.completion[1:]),
             item.duplication and (str(item.duplication[0]), item.duplication[1]),
+            item.is_check,
             json.dumps((item.amount, item.estimate)) if has_sums else "",
         )
         return (

@@ -75,6 +75,8 @@ class PeriodSummary(TypedDict):
     since: str
     until: str
     done: TaskEvents
+    #: How many of `done` are checks of gates.
+    checks_done: int
     failed: TaskEvents
     duplicated: TaskEvents
     usage: Usage
@@ -133,6 +135,7 @@ class _Summary:
     period: _Period
     ended: defaultdict[Stage, _Events] = field(factory=lambda: defaultdict(_Events))
     duplicated: _Events = field(factory=_Events)
+    checks_done: int = 0
     usage: UsageSum = field(factory=UsageSum)
     #: Amounts by the name of a series and the interval.
     amounts: Counter[tuple[str, int]] = field(factory=Counter)
@@ -152,6 +155,7 @@ class _Summary:
         self.amounts["open", period.step_of(facts.since_ms)] += 1
         if stage is not None:
             self.ended[stage].add(ended_ms, task)
+            self.checks_done += facts.is_check and stage is Stage.DONE
             self.amounts["open", period.step_of(ended_ms)] -= 1
             self.amounts["done", period.step_of(ended_ms)] += stage is Stage.DONE
         recent = [run for run in facts.runs if run.last_ms >= period.since_ms]
@@ -196,6 +200,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "since": iso(period.since_ms),
         "until": iso(now_ms),
         "done": _outcome(context, summary.ended[Stage.DONE]),
+        "checks_done": summary.checks_done,
         "failed": _outcome(context, summary.ended[Stage.FAILED]),
         "duplicated": _outcome(context, summary.duplicated),
         "usage": summary.usage.total(),

@@ -12,17 +12,19 @@ from typing import Final, Generic, TypedDict, TypeVar
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
-from mesh.features.agents.claim_views import actor_name, last_failure
+from mesh.features.agents.claim_views import actor_name, standing_failure
 from mesh.features.agents.usage import Usage, UsageSum
 from mesh.features.index.items import FINISHED_STAGES, Completion, State
 from mesh.features.index.service import Index, current_index
 from mesh.features.index.subtrees import visit
+from mesh.features.query.work_totals import Contribution, ModelTotals, WorkTotals
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.dates import WEEKDAYS, parse_instant
 from mesh.worknode.duplicates import Duplication
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import iso, parse_duration
@@ -49,6 +51,7 @@ class FinishedTask(WorknodeRef):
     is_agent: bool
     at: str
     took_s: int | None
+    is_check: bool
 
 
 _Finished = TypeVar("_Finished")
@@ -66,17 +69,12 @@ class DuplicatedTask(WorknodeRef):
     why: Duplication
 
 
-class Contribution(TypedDict):
-    """How many tasks one person or agent finished in a report's period, and the time taken."""
-
-    who: str
-    is_agent: bool
-    finished: int
-    took_s: int
-
-
 class Report(TypedDict, Generic[_Finished]):
-    """A progress report on a subtree: task counts, time spent, LLM usage and contributors."""
+    """
+    A progress report on a subtree: task counts, time spent, LLM usage and contributors.
+
+    These counts include the checks of gates, as they did in released versions.
+    """
 
     of: WorknodeRef
     since: str | None
@@ -95,6 +93,7 @@ class Report(TypedDict, Generic[_Finished]):
     usage: Usage
     last: list[_Finished]
     failed: list[FailedTask]
+    models: list[ModelTotals]
 
 
 @define
@@ -105,6 +104,7 @@ class _Totals:
     index: Index
     since_ms: int
     until_ms: int
+    work: WorkTotals
     statuses: Counter[str] = field(factory=Counter)
     stages: Counter[str | None] = field(factory=Counter)
     sums: defaultdict[str, float] = field(factory=lambda: defaultdict(float))
@@ -130,12 +130,14 @@ class _Totals:
         self.statuses[facts.status] += 1
         stage = FINISHED_STAGES.get(state) or node.tasks.stage(item, node.now().wall_ms)
         self.stages[stage] += 1
+        self.work.stages[stage] += not facts.is_check
         if stage == Stage.FAILED and len(self.failed) < NAMED_MAX:
-            reason = last_failure(node.replica, item)
+            reason = standing_failure(node.replica, item)
             self.failed.append({**reference(node.replica, item), "reason": reason})
         for run in facts.runs:
             if run.is_counted and self.since_ms <= run.at_ms <= self.until_ms:
                 self.usage.add(run.used)
+                self.work.add_run(run)
         if facts.duplication and self.since_ms <= facts.duplication[1] <= self.until_ms:
             self.duplicates += 1
             if self.duplicates <= NAMED_MAX:
@@ -144,6 +146,8 @@ class _Totals:
         done = facts.completion
         if state == State.DONE and done and self.since_ms <= done.at_ms <= self.until_ms:
             self._add_finished(item, done, facts.estimate)
+            if not facts.is_check:
+                self.work.add_finished(done)
 
     def _add_finished(self, task: WorknodeId, done: Completion, estimate: int | None) -> None:
         self.finished += 1
@@ -171,16 +175,19 @@ class _Totals:
 
 
 async def report(
-    context: Context, args: ReportArgs, describe: Callable[[FinishedTask], _Finished]
+    context: Context,
+    args: ReportArgs,
+    describe: Callable[[FinishedTask], _Finished],
+    work: WorkTotals,
 ) -> Report[_Finished]:
-    """Count a subtree in one pass, and *describe* its latest tasks. Cost: O(items in it)."""
+    """Count a subtree, also into *work*, and *describe* its latest tasks. Cost: O(items in it)."""
     node, now_ms = context.node, context.node.now().wall_ms
     root = context.subtree(args["node"])
     since = parse_period_start(args["since"], now_ms, LocalZone()) if args["since"] else 0
     until = parse_instant(args["until"], now_ms, LocalZone()) if args["until"] else now_ms
     index, slices = await current_index(node), TimeSlices(node)
     await refresh_backlog(node, slices)
-    totals = _Totals(context, index, since, until)
+    totals = _Totals(context, index, since, until, work)
     for row in index.rows("SELECT id, state, facts FROM item WHERE id = ?", root):
         totals.add(*row)
     await visit(index, root, "id, state, facts", lambda _, row: totals.add(*row))
@@ -188,7 +195,12 @@ async def report(
     for at_ms, _, task, done in sorted(totals.latest, reverse=True):
         name, item = totals.name(done), reference(node.replica, task)
         finished = FinishedTask(
-            **item, by=name, is_agent=done.is_agent, at=iso(at_ms), took_s=done.took_s
+            **item,
+            by=name,
+            is_agent=done.is_agent,
+            at=iso(at_ms),
+            took_s=done.took_s,
+            is_check=checked_task(node.replica.store, task) is not None,
         )
         last.append(describe(finished))
         await slices.next()
@@ -214,6 +226,7 @@ async def report(
         "usage": totals.usage.total(),
         "last": last,
         "failed": totals.failed,
+        "models": work.models(),
     }
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
@@ -15,7 +17,8 @@ from mesh.features.landing.target_state import Finding, TargetState, target_stat
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST
 from mesh.features.reporting.incidents import incidents
-from mesh.features.reporting.waits import KINDS, Found, Wait, Waits, new_wait, target_subject
+from mesh.features.reporting.survey import Survey
+from mesh.features.reporting.waits import HELD, KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.delivery import QUESTION
@@ -26,6 +29,8 @@ from mesh.worknode.text import id_bytes, iso
 
 #: Tasks that a cause names; all are counted.
 NAMED_MAX: Final = 20
+#: They are chosen among this many of its most urgent ones, since each costs a search.
+_RANKED_MAX: Final = 200
 _MESSAGE_CHARACTERS_MAX: Final = 1_000
 #: Waits in which nothing is wrong, and for which there is nothing to do.
 _ROUTINE: Final = frozenset({"checking", "queued"})
@@ -46,6 +51,7 @@ class WaitingTask(WorknodeRef):
     """A task under a cause; `message` is None unless it says more than the cause does."""
 
     message: str | None
+    holds_up: int | None
 
 
 class Cause(Wait):
@@ -55,25 +61,28 @@ class Cause(Wait):
     Attributes:
         key: Stays the same for as long as the cause lasts.
         is_alert: The cause raises an alert. Questions, reviews and failed tasks do not: they are
-            the normal course of work, and escalations exist for them.
+            the normal course of work, and notices and escalations exist for them.
+        holds_up: How many other tasks wait for these; None if only deliveries were looked at.
     """
 
     key: str
     is_alert: bool
     count: int
+    holds_up: int | None
     tasks: list[WaitingTask]
 
 
-async def causes(context: Context, root: WorknodeId, *, is_complete: bool = False) -> list[Cause]:
+async def causes(context: Context, root: WorknodeId, survey: Survey | None = None) -> list[Cause]:
     """
     Return the causes of the waits at and below *root*, those that need a person first.
 
-    Unless *is_complete*, stored alerts are left out, and of the tasks only deliveries are looked
-    at, so that the cost is not O(open tasks).
+    Without a *survey* of *root*, stored alerts are left out, and of the tasks only deliveries are
+    looked at, so that the cost is not O(open tasks).
     """
     node, slices = context.node, TimeSlices(context.node)
     await refresh_backlog(node, slices)
-    groups, is_inside, waits = _Groups(context), inside(node.replica.store, root), Waits(context)
+    groups, is_inside = _Groups(), inside(node.replica.store, root)
+    waits = survey.waits if survey else Waits(context)
     for task, flag in await incidents(context):
         if is_inside(task):
             code, row = flag["code"], node.tasks.row(task)
@@ -85,23 +94,46 @@ async def causes(context: Context, root: WorknodeId, *, is_complete: bool = Fals
         groups.add_all(target_problems(state))
     groups.add_all(_unpublished_commits(context))
     groups.add_all(waits.workers)
-    if is_complete:
-        groups.add_all(await _open_alerts(context, root))
+    if survey:
+        groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))
-    tasks = node.tasks.open() if is_complete else node.tasks.parked(Stage.LANDING, Stage.REVIEW)
-    for task in tasks:
-        if is_inside(task) and (found := waits.of(task)) and found.wait["code"] not in _ROUTINE:
+    deliveries = filter(is_inside, node.tasks.parked(Stage.LANDING, Stage.REVIEW))
+    for task in survey.tasks if survey else deliveries:
+        found = survey.found.get(task) if survey else waits.of(task)
+        if found and found.wait["code"] not in _ROUTINE:
             groups.add(found, task)
         await slices.next()
     found_causes = [
         cause
         for cause in groups.causes.values()
-        if not (is_complete and cause["code"] == "budget" and not cause["count"])
+        if not (survey and cause["code"] == "budget" and not cause["count"])
     ]
     for cause in found_causes:
+        await _name_tasks(context, cause, groups.members[cause["key"]], survey)
         if cause["count"] == 1 and cause["code"] in {*KINDS, *_INCIDENTS}:
             cause["hint"] = cause["hint"].replace("TASK", cause["tasks"][0]["short"])
     return sorted(found_causes, key=lambda c: (not c["needs_person"], not c["is_alert"]))
+
+
+async def _name_tasks(
+    context: Context, cause: Cause, members: dict[WorknodeId, str], survey: Survey | None
+) -> None:
+    """Fill in the first of a cause's tasks, which are those that hold up most."""
+    held, slices = dict[WorknodeId, int](), TimeSlices(context.node)
+    if survey:
+        cause["holds_up"] = survey.holds_up(*members)
+        for task in islice(members, _RANKED_MAX):
+            held[task] = survey.holds_up(task)
+            await slices.next()
+    for task in sorted(members, key=lambda task: -held.get(task, 0))[:NAMED_MAX]:
+        message = _shortened(members[task]) if cause["code"] in KINDS else None
+        named = reference(context.node.replica, task)
+        cause["tasks"].append({**named, "message": message, "holds_up": held.get(task)})
+
+
+def raises_alert(code: str, *, needs_person: bool) -> bool:
+    is_unusual = code == HELD or code not in {*KINDS, PULL_REQUEST}
+    return code == TARGET_FAILING or (is_unusual and needs_person)
 
 
 def target_problems(state: TargetState) -> Iterator[Found]:
@@ -142,9 +174,10 @@ def _details(finding: Finding) -> str:
 
 
 class _Groups:
-    def __init__(self, context: Context) -> None:
-        self._context = context
+    def __init__(self) -> None:
         self.causes: dict[str, Cause] = {}
+        #: The tasks of each cause, with their own messages.
+        self.members: defaultdict[str, dict[WorknodeId, str]] = defaultdict(dict)
 
     def add_all(self, problems: Iterable[Found]) -> None:
         for found in problems:
@@ -157,20 +190,18 @@ class _Groups:
         key = f"{code} {found.subject}".rstrip()
         cause = self.causes.get(key)
         if cause is None:
-            cause = self.causes[key] = Cause(**wait, key=key, is_alert=False, count=0, tasks=[])
+            cause = self.causes[key] = Cause(
+                **wait, key=key, is_alert=False, count=0, holds_up=None, tasks=[]
+            )
             if code in KINDS:
                 cause["message"], cause["hint"] = KINDS[code][0], KINDS[code][1].format(task="TASK")
             cause["message"] = _shortened(cause["message"])
         cause["needs_person"] |= wait["needs_person"]
         cause["since"] = min(filter(None, (cause["since"], wait["since"])), default=None)
-        is_unusual = code == "held" or code not in {*KINDS, PULL_REQUEST}
-        cause["is_alert"] = code == TARGET_FAILING or (is_unusual and cause["needs_person"])
+        cause["is_alert"] = raises_alert(code, needs_person=cause["needs_person"])
         if task is not None:
             cause["count"] += 1
-            if cause["count"] <= NAMED_MAX:
-                message = _shortened(wait["message"]) if code in KINDS else None
-                named = reference(self._context.node.replica, task)
-                cause["tasks"].append({**named, "message": message})
+            self.members[key][task] = wait["message"]
 
 
 def _shortened(text: str) -> str:
@@ -187,7 +218,7 @@ def headline(cause: Cause) -> str:
     return f"{cause['message']} ({noun} {named}{more})" if named else cause["message"]
 
 
-async def _open_alerts(context: Context, root: WorknodeId) -> list[Found]:
+async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
     """Return the raised alerts, except those of questions and of tasks outside *root*."""
     index, replica = await ready_index(context.node), context.node.replica
     is_inside, found = inside(replica.store, root), []

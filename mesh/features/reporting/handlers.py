@@ -16,6 +16,7 @@ from mesh.features.memory import messages
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.query import period_summary as summaries
 from mesh.features.query import reports
+from mesh.features.query.work_totals import WorkTotals
 from mesh.features.reporting.account import Account, account
 from mesh.features.reporting.causes import Cause, causes, headline
 from mesh.features.reporting.commits import (
@@ -26,7 +27,9 @@ from mesh.features.reporting.commits import (
 )
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
+from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import Wait, Waits
+from mesh.features.reporting.work import Work, work
 from mesh.features.tasks import shortcuts
 from mesh.features.tree import handlers as items
 from mesh.features.tree.work_log import LogEntry, work_log
@@ -78,6 +81,7 @@ class FinishedTask(reports.FinishedTask, DeliveryOutcome):
 class Report(reports.Report[FinishedTask], Account):
     """The result of `mesh report`."""
 
+    work: Work
     causes: list[Cause]
 
 
@@ -140,7 +144,8 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
 
 
 async def list_causes(context: Context, args: CausesArgs) -> list[Cause]:
-    return await causes(context, context.subtree(args["under"]), is_complete=args["all"])
+    root = context.subtree(args["under"])
+    return await causes(context, root, await Survey.of(context, root) if args["all"] else None)
 
 
 async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
@@ -155,11 +160,14 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
         branch = landing["branch"] if landing and has_changes else None
         return {**task, **outcome, "landed_on": branch}
 
-    counts = await reports.report(context, args, finished)
+    totals = WorkTotals()
+    counts = await reports.report(context, args, finished, totals)
+    survey = await Survey.of(context, root)
     return {
         **counts,
+        "work": await work(context, totals, survey),
+        "causes": await causes(context, root, survey),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
-        "causes": await causes(context, root, is_complete=True),
     }
 
 

@@ -8,7 +8,7 @@ writes when a worker pauses or resumes, and seldom when only the reason changes.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, TypedDict
+from typing import Final
 
 from capability.ops import NS_SELF
 from crdt.hlc import milliseconds
@@ -30,15 +30,6 @@ _REASON_CHARACTERS_MAX: Final = 300
 REWORD_MS: Final = 30 * 60_000
 #: A machine may never run a worker again, so a stop is shown only for a long weekend.
 STOPPED_MS: Final = 3 * 86_400_000
-
-
-class PausedWorker(TypedDict):
-    """A `mesh work` process that takes no tasks."""
-
-    node_id: str
-    machine: str
-    pid: str
-    reason: str
 
 
 def _own(node: Node) -> dict[str, str]:
@@ -87,8 +78,8 @@ def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
                 yield author.hex(), machine, Stop(reason, hint, at_ms)
 
 
-def paused_workers(context: Context) -> Iterator[PausedWorker]:
-    """Yield the paused workers of this machine, and of the others that are responsive."""
+def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield the node id and name of each responsive machine with paused workers, and why."""
     node, replica = context.node, context.node.replica
     for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
         is_own = author == node.node_key
@@ -97,10 +88,4 @@ def paused_workers(context: Context) -> Iterator[PausedWorker]:
             continue
         if is_own or not (is_unresponsive(context, author) or has_left(replica.store, author)):
             machine = context.labels()(author) or author.hex()[:8]
-            for pid, reason in list(paused.items())[:WORKERS_MAX]:
-                yield {
-                    "node_id": author.hex(),
-                    "machine": machine,
-                    "pid": pid,
-                    "reason": str(reason),
-                }
+            yield author.hex(), machine, [*map(str, paused.values())][:WORKERS_MAX]

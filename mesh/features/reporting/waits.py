@@ -11,7 +11,7 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
-    last_failure,
+    standing_failure,
 )
 from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
@@ -20,7 +20,7 @@ from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
-from mesh.features.reporting.paused_workers import paused_workers, stopped_workers
+from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import over_budget
@@ -35,11 +35,12 @@ from mesh.worknode.text import id_text, iso
 
 #: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
 STALLED_MS: Final = 3 * 3_600_000
+HELD: Final = "held"
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
     "question": ("waiting for an answer", "mesh answer {task} TEXT"),
     "review": ("waiting for a review", "see mesh review {task}, then add --approve or --reject"),
-    "held": ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
+    HELD: ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
     "agent_review": ("waiting for a reviewer", "in a clone, run: mesh work --checks --agent NAME"),
     "goal": ("waiting for a breakdown", "in a clone, run: mesh work --agent NAME"),
@@ -144,11 +145,12 @@ class Waits:
         return list(self._workers()) if self._context.can_see(self._replica.store.root) else []
 
     def _workers(self) -> Iterator[Found]:
-        for worker in paused_workers(self._context):
-            name = f"the worker with process id {worker['pid']} on {worker['machine']}"
+        for node_id, machine, reasons in paused_machines(self._context):
+            who = f"{len(reasons)} workers on {machine} have"
+            who = f"a worker on {machine} has" if len(reasons) == 1 else who
+            message = f"{who} paused: {'; '.join(dict.fromkeys(reasons))}"
             hint = "fix its command, login or quota; it resumes by itself"
-            wait = new_wait("worker_paused", f"{name} has paused: {worker['reason']}", hint)
-            yield Found({**wait, "by": worker["machine"]}, f"{worker['node_id']} {worker['pid']}")
+            yield Found({**new_wait("worker_paused", message, hint), "by": machine}, node_id)
         for node_id, machine, stop in stopped_workers(self._context):
             message = f"a worker on {machine} has stopped: {stop.reason}"
             wait = new_wait("worker_paused", message, stop.hint, since=iso(stop.at_ms))
@@ -180,7 +182,7 @@ class Waits:
     def _obstructed(self, task: WorknodeId, stage: Stage | None, obstacle: Obstacle) -> Found:
         why = f"it {describe_obstacle(self._replica, obstacle)}"
         if stage is Stage.FAILED:
-            failure = last_failure(self._replica, task)
+            failure = standing_failure(self._replica, task)
             if goes_to_planner(self._context.node, task):
                 return self._own("replanning", task, failure or why, needs_person=False)
             is_expired = obstacle.reason is WaitReason.EXPIRED
@@ -247,7 +249,7 @@ class Waits:
             code = "agent_review" if review_gates(context, task) else "validation"
             return self._own(code, task, why, needs_person=is_stalled, since=iso(since_ms))
         if delivery.hold is not None and delivery.hold.missing:
-            return self._own("held", task, delivery.hold.reason, since=iso(since_ms))
+            return self._own(HELD, task, delivery.hold.reason, since=iso(since_ms))
         why = f"delivered by {delivery.document.get('by')}, and not yet approved"
         return self._own("review", task, why, since=iso(since_ms))
 

@@ -35,7 +35,8 @@ _REPORT: Final = Operation(
     effect="read",
     help="Show what needs a person, what was finished and landed, and what it cost.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
-    "usage, last, failed, causes, landings, flagged, returned`, or with --queue `of, queues`; "
+    "usage, last, failed, causes, landings, flagged, returned, work, models`, or with --queue "
+    "`of, queues`; `work` counts the tasks without the checks of gates; "
     "`by` is a list of `who, is_agent, finished, took_s`; the tasks in "
     "`last` have `by, at, took_s, landed_on, landing, flags`, and those in `failed` a "
     "`reason`",
@@ -186,7 +187,8 @@ _CAUSES: Final = Operation(
     effect="read",
     is_command=False,
     help="List what holds up work, with the next step; those that need a person come first.",
-    answer="a list of `key, code, message, hint, needs_person, is_alert, since, by, count, tasks`",
+    answer="a list of `key, code, message, hint, needs_person, is_alert, since, by, count, "
+    "holds_up, tasks`",
     errors=(MISSING,),
     may="read",
 )

@@ -18,6 +18,7 @@ from typing import Final
 from attrs import define, evolve, field
 
 from mesh.core.errors import Unavailable
+from mesh.core.excerpts import last_lines
 from mesh.worker.git import hooks, local_files
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
@@ -81,7 +82,7 @@ class PrePush:
             return None
         if is_stopping:
             raise Unavailable(f"{step} {result.ending} during a shutdown")
-        output = result.output[-_QUOTED_CHARACTERS_MAX:].strip()
+        output = last_lines(result.output, _QUOTED_CHARACTERS_MAX)
         return f"{step} {result.ending}{': ' if output else ''}{output}"
 
     def _place(self, folder: Path, worktree: Worktree) -> Path:

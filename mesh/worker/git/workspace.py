@@ -11,6 +11,7 @@ from attrs import define, evolve, field
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError, Unavailable
+from mesh.core.excerpts import last_lines
 from mesh.worker import machine
 from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files, trailers
@@ -199,7 +200,7 @@ class GitWorkspace:
         if failed is None:
             return None
         step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"
-        failure = f"{step} {failed.ending}: {failed.output[-1_000:].strip()}"
+        failure = f"{step} {failed.ending}: {last_lines(failed.output, 900)}"
         if is_bare or machine.ran_out_of_space(failed.output, branch.worktree.folder):
             raise machine.MachineTrouble(failure)
         if not may_fail:

@@ -9,6 +9,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
+from mesh.core.excerpts import last_lines
 from mesh.worker import confinement
 from mesh.worker.git import trailers
 from mesh.worker.git.remote import Remote
@@ -33,7 +34,7 @@ class CheckCannotRun(Obstacle, Precondition):
     @classmethod
     def of(cls, run: ShellResult) -> CheckCannotRun:
         return cls(
-            f"`{mask(run.command)}` cannot run on this machine: {quoted(run)[-300:]}",
+            f"`{mask(run.command)}` cannot run on this machine: {last_lines(run.output, 300)}",
             hint="correct the command, or install what it needs",
         )
 
@@ -135,4 +136,4 @@ def _where() -> str:
 
 
 def quoted(run: ShellResult) -> str:
-    return run.output[-_QUOTED_CHARACTERS_MAX:].strip()
+    return last_lines(run.output, _QUOTED_CHARACTERS_MAX)

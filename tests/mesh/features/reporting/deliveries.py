@@ -50,3 +50,17 @@ async def land(member: Member, task: str, **receipt: Any) -> None:
 async def problems(member: Member, name: str) -> list[Any]:
     (check,) = (check for check in await member.do("health") if check["check"] == name)
     return check["problems"]
+
+
+async def proposed(member: Member, title: str, number: int) -> str:
+    """Return a task whose pull request waits for a review."""
+    task = await delivered(member, title, pull_request=True)
+    fields = {
+        "number": number,
+        "url": f"https://forge.example/acme/app/pull/{number}",
+        "waits": "waits for a review",
+        "needs_person": True,
+    }
+    record = {"delivered": commit_of(task), "fields": [*map(list, fields.items())]}
+    await member.do("pull_request_record", "lander", node=task, **record)
+    return task

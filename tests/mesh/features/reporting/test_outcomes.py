@@ -120,7 +120,7 @@ async def test_the_report_lists_returns_in_its_period(tmp_path: Path) -> None:
     assert returned == dict.fromkeys(("landed", "waiting"), ({"check": 1}, "the check failed"))
     assert (earlier["returned"], earlier["landings"]) == ([], {})
     text = query.report(report)
-    order = [text.index(part) for part in ("needs a person", "finished: 1", "returned", "usage")]
+    order = [text.index(part) for part in ("needs a person", "done: 1", "returned", "usage")]
     assert order == sorted(order)
 
 

@@ -190,7 +190,7 @@ async def test_the_report_leads_with_every_decision_and_its_next_step(tmp_path: 
         "question": False,
         "failed": False,
     }
-    head = query.report(report).partition("finished")[0]
+    head = query.report(report).partition("\ndone: ")[0]
     for words in ("Which port?", "mesh answer", "no libfoo", "mesh redrive", "the Makefile"):
         assert words in head
 

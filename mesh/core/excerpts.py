@@ -1,0 +1,36 @@
+"""The end of a command's output, as the reason for a failure."""
+
+import re
+from typing import Final
+
+_GAP: Final = " … "
+# A word that was cut may be part of a secret, which masking would no longer recognize.
+_FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
+
+
+def last_lines(text: str, size: int) -> str:
+    """
+    Return at most *size* characters from the end of *text*, starting at a line's beginning.
+
+    A line that is too long keeps its beginning and its end, unless whole lines fill half the room.
+    """
+    text = text.strip()
+    if len(text) <= size:
+        return text
+    cut = len(text) - size
+    start = text.find("\n", cut - 1) + 1
+    if start and len(text) - start >= size // 2:
+        return text[start:].lstrip("\n")
+    half = max(0, size - len(_GAP)) // 2
+    begin = text.rfind("\n", 0, cut) + 1
+    head = text[begin : begin + half]
+    if words := re.match(r"(?s).*\S(?=\s)", text[begin : begin + half + 1]):
+        head = words[0]
+    end = text[len(text) - half :]
+    return f"{head}{_GAP}{without_first_word(end)}"[:size]
+
+
+def without_first_word(text: str) -> str:
+    """Drop the first word of text whose beginning was cut off."""
+    word = _FIRST_WORD.match(text)
+    return text[word.end() :] if word else text

@@ -1,0 +1,86 @@
+"""The open tasks of a subtree at one moment: why each waits, and which hold up which."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.index.subtrees import inside
+from mesh.features.reporting.waits import Found, Waits
+from mesh.features.tasks.breakdown import proposing_goal
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.gates import checked_task
+
+
+@define
+class Survey:
+    """
+    The result of one pass over the open tasks.
+
+    Attributes:
+        tasks: The subtree's open tasks, checks included, the most urgent first.
+        found: The waits of those, and of what they wait for outside the subtree.
+        behind: For each task that waits for one that needs a person, the nearest such one.
+    """
+
+    waits: Waits
+    tasks: list[WorknodeId]
+    found: dict[WorknodeId, Found] = field(factory=dict)
+    behind: dict[WorknodeId, WorknodeId] = field(factory=dict)
+    _counted: set[WorknodeId] = field(factory=set)
+    _dependants: defaultdict[WorknodeId, list[WorknodeId]] = field(
+        factory=lambda: defaultdict(list)
+    )
+
+    @classmethod
+    async def of(cls, context: Context, root: WorknodeId) -> Survey:
+        """Survey the tasks at and below *root*. Cost: O(open tasks and their dependencies)."""
+        node, slices = context.node, TimeSlices(context.node)
+        await refresh_backlog(node, slices)
+        store = node.replica.store
+        survey = cls(Waits(context), list(filter(inside(store, root), node.tasks.open())))
+        survey._counted = {task for task in survey.tasks if not checked_task(store, task)}
+        todo, seen = list(survey.tasks), set(survey.tasks)
+        for task in todo:
+            if found := survey.waits.of(task):
+                survey.found[task] = found
+            awaited = node.tasks.prerequisites(task)
+            if (
+                found
+                and found.wait["code"] == "breakdown"
+                and (goal := proposing_goal(context, task))
+            ):
+                awaited.append(goal)
+            for other in filter(context.can_see, awaited):
+                survey._dependants[other].append(task)
+                if other not in seen:
+                    seen.add(other)
+                    todo.append(other)
+            await slices.next()
+        survey.behind = survey._reached(filter(survey.needs_person, todo))
+        return survey
+
+    def needs_person(self, task: WorknodeId) -> bool:
+        return task in self.found and self.found[task].wait["needs_person"]
+
+    def is_stuck(self, task: WorknodeId) -> bool:
+        """Whether a task needs a person, or waits for one that does."""
+        return self.needs_person(task) or task in self.behind
+
+    def holds_up(self, *tasks: WorknodeId) -> int:
+        """Count the subtree's other tasks that wait for any of these, directly or not."""
+        return len(self._counted.intersection(self._reached(tasks)))
+
+    def _reached(self, starts: Iterable[WorknodeId]) -> dict[WorknodeId, WorknodeId]:
+        """Map each task that waits for *starts*, and is none of them, to the nearest of them."""
+        nearest = {start: start for start in starts}
+        todo = list(nearest)
+        for task in todo:
+            for other in self._dependants.get(task, ()):
+                if other not in nearest:
+                    nearest[other] = nearest[task]
+                    todo.append(other)
+        return {task: start for task, start in nearest.items() if task != start}
