@@ -60,7 +60,8 @@ def _remembered(item: dict[str, Any]) -> str:
 
 
 def tell(data: dict[str, Any]) -> str:
-    return f"✓ sent to {one_line(', '.join(data['to']))}"
+    outlook = f"\n  {one_line(data['outlook'])}" if data.get("outlook") else ""
+    return f"✓ sent to {one_line(', '.join(data['to']))}{outlook}"
 
 
 def emit(data: dict[str, Any]) -> str:

@@ -20,6 +20,14 @@ _REQUIREMENTS: Final = {
     "where": "for tasks with {}",
 }
 _REASON_CHARACTERS_MAX: Final = 200
+_CORRECTIONS_MAX: Final = 5
+_CORRECTION_STATES: Final = {
+    "seen": "the agent has seen it",
+    "pending": "the agent has not seen it yet",
+    "left_out": "left out, since the worker does not trust its author",
+    "missed": "the work was finished without it",
+    "late": "the task had ended",
+}
 
 
 def gate_add(data: dict[str, Any]) -> str:
@@ -165,6 +173,8 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
         lines.append(f"            answer with: mesh answer {short(dict(item))} TEXT")
     for alert in item.get("escalations", ()):
         lines.append(f"  escalated {short(alert)}  {one_line(alert['title'])}")
+    for correction in item.get("corrections", ())[-_CORRECTIONS_MAX:]:
+        lines += _correction_lines(correction)
     has_recovered = item.get("status") == "completed" or item.get("stage") in {"review", "landing"}
     if item.get("failure") and not has_recovered:
         first, *rest = item["failure"].splitlines()
@@ -181,6 +191,15 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
         owner = "" if budget["of"]["id"] == item["id"] else f", set on {short(budget['of'])}"
         lines.append(f"  budget    {budget_line(budget)}{owner}")
     return lines
+
+
+def _correction_lines(correction: Mapping[str, Any]) -> list[str]:
+    what = correction["text"] or ", ".join(correction["fields"]).replace("_", " ")
+    state = _CORRECTION_STATES.get(correction["state"], correction["state"])
+    return [
+        f"  {correction['kind']:<9} {truncate(one_line(what))}",
+        f"            by {one_line(correction['by'])}; {state}",
+    ]
 
 
 def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:

@@ -1130,6 +1130,7 @@ class TaskLogArgs(TypedDict):
 class TellArgs(TypedDict):
     to: str
     text: str
+    now: bool
 
 
 TokenCreateArgs = TypedDict(
@@ -1372,6 +1373,11 @@ class WorkerFinishArgs(TypedDict):
     begin: tuple[tuple[str, Any], ...]
 
 
+class WorkerInstructionsArgs(TypedDict):
+    node: str
+    trust: tuple[str, ...]
+
+
 class WorkerNoteArgs(TypedDict):
     node: str
     attempt: int
@@ -1381,6 +1387,15 @@ class WorkerNoteArgs(TypedDict):
 
 class WorkerRecallArgs(TypedDict):
     pass
+
+
+class WorkerSeenArgs(TypedDict):
+    node: str
+    attempt: int
+    seen: tuple[str, ...]
+    left_out: tuple[str, ...]
+    turns_left: int
+    commit: str | None
 
 
 class WorkerStatusArgs(TypedDict):

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
 from queue import SimpleQueue
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from attrs import define, evolve, field, frozen
 
@@ -27,6 +27,7 @@ from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, O
 from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
+from mesh.worker.plain import PlainDriver
 from mesh.worker.process import SupervisedProcess
 from mesh.worker.protocols import (
     Abort,
@@ -42,6 +43,7 @@ from mesh.worker.protocols import (
     Stream,
     Workspace,
 )
+from mesh.worker.steering import TURNS_MAX, Steering
 from mesh.worker.watchdog import Watchdog
 
 #: The pause before each stream about the claim. A shorter command needs none.
@@ -103,19 +105,30 @@ class Execution:
     _events: SimpleQueue[Event] = field(factory=SimpleQueue)
     _ended: threading.Event = field(init=False)
     _cell: Cell = field(factory=Cell)
+    _steering: Steering = field(init=False)
+    #: Whether the last command was ended for a correction.
+    _was_interrupted: bool = False
     _progress: dict[str, Any] | None = None
     _progress_sent: dict[str, Any] | None = None
 
     def __attrs_post_init__(self) -> None:
         clock = self.connection.clock
         self._attempt, self._ended = Attempt(clock.now()), clock.event()
+        is_plain = isinstance(self.toolkit.driver, PlainDriver)
+        self._steering = Steering(self.assignment, 0 if is_plain else TURNS_MAX)
 
     def run(self) -> Report:
         """Run the task's command and return its outcome; any exception becomes a failure report."""
         checkout = None
         self.connection.clock.start(self._watch)
         try:
+            is_goal = cast("Mapping[str, Any]", self.assignment.task)["fields"].get("breakdown")
+            if is_goal is True:
+                # A planner's prompt is made with its checkout.
+                self._take_instructions()
             checkout = self.toolkit.workspace.prepare(self.assignment)
+            if is_goal is not True:
+                self._take_instructions()
             self._supervise(self.toolkit.driver.start(self.assignment, checkout), checkout)
         except Exception as error:  # noqa: BLE001 - see above
             self._handle(Aborted(self._explain(error)))
@@ -135,12 +148,20 @@ class Execution:
         ):
             report = evolve(machine.trouble(report.text), records=report.records)
         try:
-            return self._masked(checkout.finish(report))
+            report = self._masked(checkout.finish(report))
         except Exception as error:  # noqa: BLE001 - see above
             if report.outcome is not Outcome.DONE and not isinstance(error, Abort):
                 return report
             failure = self._masked(self._explain(error))
             return evolve(failure, records=(*report.records, *failure.records))
+        return self._steering.conclude(report, is_held=self._attempt.claim is ClaimState.HELD)
+
+    def _take_instructions(self) -> None:
+        """Bring the task's text up to date, unless a plain command works without git."""
+        if self._steering.turns_left or self.toolkit.workspace.begin_arguments:
+            # A reviewer's prompt is about the task that it checks.
+            is_review = bool(self.toolkit.driver.task_filter.get("checks"))
+            self.assignment = self._steering.begin(is_in_prompt=not is_review)
 
     @property
     def was_cut_short(self) -> bool:
@@ -220,6 +241,8 @@ class Execution:
                     self._handle(Aborted(self._explain(error)))
 
             with self._confining(checkout, log), self._checkpointing(checkout):
+                if self._steering.turns_left:
+                    self._steering.record()
                 exit_code = self._run_command(command, checkout, environment, on_output)
                 while (follow_up := self._follow_up(run, exit_code)) is not None:
                     exit_code = self._run_command(follow_up, checkout, environment, on_output)
@@ -230,12 +253,26 @@ class Execution:
 
     def _follow_up(self, run: Run, exit_code: int) -> Command | None:
         """Return the run's next command, unless the outcome of the attempt is already decided."""
-        if self._should_terminate() or (command := run.follow_up(exit_code)) is None:
+        if self._should_terminate():
             return None
+        # After a turn that has failed, the next attempt's prompt has the corrections.
+        if (exit_code == 0 or self._was_interrupted) and self._steering.has_news():
+            if not self._is_open():
+                return None
+            text = self._steering.take_turn(was_interrupted=self._was_interrupted)
+            self._steering.record()
+            self.connection.echo(f"{self.assignment.task['short']}: passing on a correction")
+            return run.another_turn(text)
+        if self._was_interrupted:
+            self._handle(Aborted(Report(Outcome.INTERRUPTED)))
+            return None
+        command = run.follow_up(exit_code)
+        return command if command is not None and self._is_open() else None
+
+    def _is_open(self) -> bool:
         self._check_claim(finished=False)
         self._handle(Output())
-        is_open = not self._should_terminate() and self._attempt.claim is ClaimState.HELD
-        return command if is_open else None
+        return not self._should_terminate() and self._attempt.claim is ClaimState.HELD
 
     @contextmanager
     def _confining(self, checkout: Checkout, log: LogWriter) -> Iterator[None]:
@@ -274,10 +311,13 @@ class Execution:
             stdin=command.stdin,
             on_output=on_output,
         )
-        self.has_run = True
+        self.has_run, self._was_interrupted = True, False
         try:
             watchdog.guard(session, process.leader)
             while not process.wait() and not self._should_terminate():
+                if self._steering.is_urgent and self._attempt.claim is ClaimState.HELD:
+                    self._was_interrupted = True
+                    break
                 on_output("stdout", "")
             if self.connection.stopping.wait(_SIGNAL_DELAY_S):
                 self._handle(Stop())
@@ -341,6 +381,7 @@ class Execution:
 
     def _on_status(self, status: Mapping[str, Any]) -> None:
         self._events.put(ClaimChanged(ClaimState(status["state"])))
+        self._steering.notice(status)
 
     def _check_claim(self, *, finished: bool) -> None:
         """

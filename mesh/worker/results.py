@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from mesh.features.tasks.attempt_end import Finished
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.review import GateCheck
+    from mesh.features.tasks.steering import Instructions
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
     from mesh.worknode.names import WorknodeRef
 
@@ -40,6 +41,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["worker_status"], args: Args, /, *, timeout_s: float = ...
     ) -> WorkerStatus: ...
+    @overload
+    def __call__(
+        self, op: Literal["worker_instructions"], args: Args, /, *, timeout_s: float = ...
+    ) -> Instructions: ...
     @overload
     def __call__(
         self, op: Literal["worker_finish"], args: Args, /, *, timeout_s: float = ...

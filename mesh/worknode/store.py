@@ -103,6 +103,10 @@ class Store:
     reported: dict[NodeKey, Reported] = field(factory=dict, repr=False, eq=False)
     #: Redacted secrets that were read from the log, by pointer; see `mesh.worknode.redaction`.
     secrets: dict[bytes, str] = field(factory=dict, repr=False, eq=False)
+    #: The unread changes, and the messages by recipient; see `mesh.worknode.task_messages`.
+    told: tuple[set[WorknodeId], dict[WorknodeId, set[WorknodeId]]] | None = field(
+        default=None, repr=False, eq=False
+    )
     #: Evicted tasks that may have bypassed a gate, which `unfinished` therefore still includes.
     maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.

@@ -115,6 +115,8 @@ TOOLS: Final[dict[str, Tool]] = {
             "progress": {"type": "integer", "minimum": 0, "maximum": 100},
             "note": _text("A note for the next agent."),
             "answer": _text("The answer to the task's open question. The task becomes ready."),
+            "tell": _text("Your user's correction, for the agent that works on the task."),
+            "now": {"type": "boolean", "description": "Interrupt that agent with it."},
             "fields": {"type": "object", "description": "Such as title, description, priority."},
             "after": {**_IDS, "description": "Tasks that must be done first."},
         },

@@ -171,9 +171,16 @@ async def _update(client: _Client, params: dict[str, Any]) -> str:
         )
     elif params.get("note"):
         after.append(["comments", params["note"]])
-    if changed or after or result is None:
+    is_telling = params.get("tell") is not None or params.get("now")
+    if changed or after or not (result or is_telling):
         result = await client.do("update", node=node, set=changed, add=after)
-    return f"Updated {_line(result)}"
+    lines = [f"Updated {_line(result)}"] if result else []
+    if is_telling:
+        task = await client.do("show", node=node)
+        text, is_now = params.get("tell") or "", params.get("now")
+        told = await client.do("tell", to=task["id"], text=text, now=is_now)
+        lines.append(f"Told {task['short']}: {told['outlook'] or 'sent'}")
+    return "\n".join(lines)
 
 
 async def _finish(client: _Client, params: dict[str, Any]) -> str:
@@ -276,6 +283,9 @@ def _details(item: dict[str, Any]) -> str:
     if item.get("failure") and not item["result"]:
         lines.append(f"failed before: {item['failure']}")
     lines += [f"escalated: {alert['title']}" for alert in item.get("escalations", ())]
+    for one in item.get("corrections", ()):
+        what = one["text"] or ", ".join(one["fields"])
+        lines.append(f"{one['kind']} by {one['by']} ({one['state']}): {what}")
     if item.get("result"):
         lines.append(f"result: {item['result']['text'] or item['result']['document']}")
     return "\n".join(lines)

@@ -10,7 +10,7 @@ from mesh.core import sessions
 from mesh.operations.context import Context
 
 #: Programs whose sessions are agents, when a session is named after its process.
-_AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
+AGENT_PROGRAMS = ("worker-", "claude", "codex", "cursor", "gemini", "opencode")
 
 
 def permission_filter(context: Context, perms: int) -> Callable[[WorknodeId], bool]:
@@ -53,5 +53,5 @@ def is_agent(context: Context) -> bool:
         return not context.is_person
     name = context.session.removeprefix(sessions.DETECTED_PREFIX)
     return sessions.is_detected(context.session) and (
-        "=" in name or (":" in name and name.startswith(_AGENT_PROGRAMS))
+        "=" in name or (":" in name and name.startswith(AGENT_PROGRAMS))
     )

@@ -104,7 +104,8 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
     """
     task_id, trust = resolve(context.node.replica, args["node"]), tuple(args["trust"])
     trusts = Trust.signers(context, trust)
-    entries = await work_log(context, task_id, trusts)
+    doubted = Trust.of(context, trust).doubted(task_id) if trust else []
+    entries = await work_log(context, task_id, trusts, {text.hlc for text in doubted})
     goal = await goal_context(context, task_id, trust)
     history = await history_of(context, task_id)
     decisions = await _decisions_for(context, task_id, trust)

@@ -31,9 +31,9 @@ from mesh.features.coding_agents.hook_formats import (
     USED,
     moment_of,
 )
-from mesh.features.coding_agents.prime import prime
+from mesh.features.coding_agents.prime import prime, trusted_unread
 from mesh.features.memory.handlers import RememberedView, known_fixes
-from mesh.features.memory.messages import message_view, unread
+from mesh.features.memory.messages import message_view
 from mesh.features.policy.file_scopes import in_repository
 from mesh.features.policy.plans import check_paths
 from mesh.node.node import Node
@@ -156,7 +156,7 @@ async def _plan_violation(context: Context, args: HookArgs) -> str:
 
 async def _new_messages(context: Context, state: _SessionState) -> str:
     """Return, as text for a coding agent, the unread messages that no hook has shown it yet."""
-    new = [message_id for message_id in await unread(context) if message_id not in state.messages]
+    new = [message for message in await trusted_unread(context) if message not in state.messages]
     state.messages.update(new)
     views = [message_view(context, message_id) for message_id in new[:_MESSAGES_MAX]]
     sentences = (f"{_one_line(view['from'])} says: {_quoted(view['text'])}." for view in views)

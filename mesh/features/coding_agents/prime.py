@@ -14,6 +14,7 @@ from capability.ops import NS_PLAIN
 from capability.values import TAG_NODE
 from crdt.cells import SET
 from crdt.hlc import milliseconds
+from mesh.core.workers import is_job_session
 from mesh.features.agents.claim_views import (
     Caller,
     ClaimView,
@@ -33,6 +34,7 @@ from mesh.features.memory.messages import MessageView, message_view, unread
 from mesh.features.policy.plans import may_plan, open_violations
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.ready import offered
+from mesh.features.tasks.trust import LocalTrust, Trust
 from mesh.operations.args import ContinueArgs, PrimeArgs
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
@@ -94,6 +96,14 @@ class Briefing(TypedDict):
     notes: list[RememberedView]
 
 
+async def trusted_unread(context: Context) -> list[WorknodeId]:
+    """Return the caller's unread messages; for a worker's agent, those that `--trust` allows."""
+    messages, names = await unread(context), context.services.get(LocalTrust).names
+    if not (names and is_job_session(context.session)):
+        return messages
+    return list(filter(Trust.filter(context, names), messages))
+
+
 async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     """Collect a coding agent's start-of-session briefing: tasks, messages and decisions."""
     node = context.node
@@ -107,7 +117,7 @@ async def prime(context: Context, args: PrimeArgs | ContinueArgs) -> Briefing:
     nearby = frozenset(
         [*work, *(ancestor for task in work for ancestor in ancestors_of(store, task))]
     ) - {store.root}
-    session, messages = context.session, await unread(context)
+    session, messages = context.session, await trusted_unread(context)
 
     def latest(kind: str) -> list[RememberedView]:
         return [

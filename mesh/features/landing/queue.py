@@ -20,7 +20,7 @@ from mesh.features.agents.claim_views import (
     holder_name,
     work_view,
 )
-from mesh.features.landing import presence, role, stops
+from mesh.features.landing import corrections, presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
 from mesh.features.landing.pull_requests import is_proposed, pull_request_of
 from mesh.features.landing.receipts import receipt_write, receipts_of
@@ -44,6 +44,7 @@ from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (
     accept_delivery,
     claim_delivery,
+    closing_checks,
     reject_delivery,
     release_delivery,
 )
@@ -170,6 +171,8 @@ async def claim(context: Context, args: LandingClaimArgs) -> WorkView:
     """
     task_id = resolve(context.node.replica, args["node"])
     _require_landing(context, task_id, args["commit"])
+    if not corrections.may_be_pushed(context.node.replica, task_id):
+        await _require_not_taken_back(context, task_id)
     await stops.require_not_stopped(context, task_id)
     await claim_delivery(context, task_id)
     require_claim_not_lost(context, task_id)
@@ -192,6 +195,8 @@ async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
                         await trio.to_thread.run_sync(save)
             await context.node.settled()
         _require_landing(context, task_id, args["delivered"])
+        if not args["found"]:
+            await _require_not_taken_back(context, task_id)
         await stops.require_not_stopped(context, task_id)
         await claim_delivery(context, task_id)
         require_claim_not_lost(context, task_id)
@@ -260,8 +265,22 @@ async def return_delivery(
         # Without a delivery the task is pending again, also on released nodes.
         withdrawal = SetRegister(task_id, NS_PLAIN, DELIVERED, None)
         await context.submit([write, withdrawal, ReleaseTask(task_id), *more])
+        if closing := list(closing_checks(context, task_id)):
+            await context.submit(closing)
     else:
         await reject_delivery(context, task_id, reason, write, *more)
+
+
+async def _require_not_taken_back(context: Context, task_id: WorknodeId) -> None:
+    """Return a delivery that has missed a `mesh tell --now`, and raise Conflict."""
+    if corrections.is_taken_back(context.node.replica, task_id):
+        short = short_id(context.node.replica, task_id)
+        await return_delivery(
+            context, task_id, corrections.CORRECTED, corrections.RETURN_REASON, ()
+        )
+        raise Conflict(
+            f"a person has taken back the delivery of {short}", hint=f"see: mesh show {short}"
+        )
 
 
 def _require_landing(context: Context, task_id: WorknodeId, commit: str | None = None) -> Target:

@@ -8,21 +8,23 @@ task.
 from __future__ import annotations
 
 import os
-from typing import Final, TypedDict
+from collections.abc import Iterator
+from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
-from crdt.cells import SET
+from crdt.cells import REGISTER, SET, RegisterCell
 from mesh.core import sessions
-from mesh.core.errors import NotFound
+from mesh.core.errors import Conflict, NotFound
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.engine.hello import is_member
 from mesh.features.agents.assignment import names_of
-from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.claim_views import Caller, is_unresponsive
 from mesh.features.agents.registry import agent_of, folder
 from mesh.features.memory.alerts import is_open_escalation
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by, title_from
 from mesh.features.memory.index import knowledge_index, memory_index
-from mesh.operations.args import InboxArgs, TellArgs
+from mesh.operations.args import InboxArgs
 from mesh.operations.context import Context
 from mesh.triggers.effects import PERSON
 from mesh.worknode.folders import folder_named, folder_writes
@@ -30,17 +32,21 @@ from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import id_text
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_messages import FOLDER, RECIPIENTS, task_messages
+from mesh.worknode.text import Json, from_json, id_text
 from mesh.worknode.view import kind_of
 
-#: The creation key of the messages folder under the root.
-FOLDER: Final = "messages"
 #: Only this many of the newest messages are checked for being unread.
 RECENT_MAX: Final = 200
+_NAMESAKES_MAX: Final = 5
 EVERYBODY: Final = "all"
 #: The address of questions. Agents are not interrupted by them, but `inbox` lists them to anyone.
 PEOPLE: Final = "people"
-_TO, _FROM, _READ = "recipients", "sender", "read_by"
+SENDER: Final = "sender"
+READ_BY: Final = "read_by"
+#: Of a message to a task: how it bears on its instructions (`mesh.features.tasks.instructions`).
+CORRECTION: Final = "_correction"
 #: The reply address: the sender's agent id, even if it has not claimed anything yet.
 _REPLY_TO: Final = "_answers_to"
 #: The recipient's display name, which is recorded nowhere else for such an agent.
@@ -62,11 +68,20 @@ MessageView = TypedDict(
 )
 
 
-async def tell(context: Context, args: TellArgs) -> MessageView:
-    """Send a message to an agent, a person, a machine, everyone, or a task's claimant."""
-    replica = context.node.replica
-    address, display_name = await address_of(context, args["to"])
-    caller = Caller.of(context)
+class _Recipient(NamedTuple):
+    """A machine or an agent. An agent *has_left* if its process is known to have ended."""
+
+    address: str
+    name: str
+    machine: NodeKey
+    has_left: bool = False
+
+
+async def send(
+    context: Context, address: str, display_name: str, text: str, *, correction: Json = None
+) -> MessageView:
+    """Send a message to a recipient that `address_of` has resolved."""
+    replica, caller = context.node.replica, Caller.of(context)
     sender = id_text(agent_of(replica, caller.author, caller.session))
     folder_id = folder_named(replica.store, FOLDER)
     nonce = os.urandom(NONCE_BYTES)
@@ -74,13 +89,15 @@ async def tell(context: Context, args: TellArgs) -> MessageView:
     writes: list[Write] = [
         *folder_writes(replica.store, FOLDER),
         Create(folder_id, "message", nonce=nonce),
-        SetRegister(message, NS_PLAIN, "title", title_from(args["text"])),
-        SetRegister(message, NS_PLAIN, "body", args["text"]),
-        SetRegister(message, NS_PLAIN, _FROM, caller_name(context)),
+        SetRegister(message, NS_PLAIN, "title", title_from(text)),
+        SetRegister(message, NS_PLAIN, "body", text),
+        SetRegister(message, NS_PLAIN, SENDER, caller_name(context)),
         SetRegister(message, NS_PLAIN, _REPLY_TO, sender),
         SetRegister(message, NS_PLAIN, _RECIPIENT_NAME, display_name),
-        AddToSet(message, NS_PLAIN, _TO, address),
+        AddToSet(message, NS_PLAIN, RECIPIENTS, address),
     ]
+    if correction is not None:
+        writes.append(SetRegister(message, NS_PLAIN, CORRECTION, from_json(correction)))
     await context.submit(writes)
     return message_view(context, message)
 
@@ -92,25 +109,25 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
     The address is an agent or task id, a machine's key, `all`, or `@NAME` for a person.
 
     Raises:
-        NotFound: No recipient has that name.
+        NotFound: No recipient has that name, or it is no longer a member.
+        Conflict: It is on machines of the same name, and no single one is known to be alive.
     """
     node, replica = context.node, context.node.replica
     if searchable(text) == EVERYBODY or (text.startswith(PERSON) and text != PERSON):
         return searchable(text), text
-    machines = {**node.peer_names(), node.node_key: node.name}
-    agents = {
-        id_text(agent): title_of(replica, agent)
-        for agent in replica.store.siblings(folder(replica))
-    }
-    agents |= await _senders(context)
+    names = {**node.peer_names(), node.node_key: node.name}
+    machines = [_Recipient(key.hex(), name, key) for key, name in names.items()]
+    agents = {one.address: one for one in (*await _senders(context), *_agents(context))}.values()
     # Try an exact match first, because two names may differ only in case.
     for normalize in (str, searchable):
-        for key, name in machines.items():
-            if normalize(text) in {normalize(name), key.hex()}:
-                return key.hex(), name
-        for address, name in agents.items():
-            if normalize(text) in {normalize(name), normalize(name.partition(" at ")[0])}:
-                return address, name
+        wanted = normalize(text)
+        found = [one for one in machines if wanted in {normalize(one.name), one.address}] or [
+            one
+            for one in agents
+            if wanted in {normalize(one.name), normalize(one.name.partition(" at ")[0])}
+        ]
+        if found:
+            return _living(context, text, found)[:2]
     try:
         return id_text(resolve(replica, text)), text
     except NotFound:
@@ -120,16 +137,55 @@ async def address_of(context: Context, text: str) -> tuple[str, str]:
         ) from None
 
 
-async def _senders(context: Context) -> dict[str, str]:
-    """Return the display names of recent senders, by address."""
-    memory = await memory_index(context.node)
-    names: dict[str, str] = {}
-    for message in memory.latest(["message"], RECENT_MAX, context.can_see):
-        reader = read_fields(context.node.replica, message)
-        address, name = (reader.register(NS_PLAIN, field) for field in (_REPLY_TO, _FROM))
-        if isinstance(address, str) and isinstance(name, str):
-            names.setdefault(address, name)
-    return names
+def _living(context: Context, text: str, namesakes: list[_Recipient]) -> _Recipient:
+    """Choose the recipient that can read a message. A reinstalled machine keeps its name."""
+    node = context.node
+    members = [one for one in namesakes if is_member(node.replica, one.machine, node.now())]
+    if not members:
+        raise NotFound(
+            f"the machine of {text!r:.80} is no longer a member of this mesh",
+            hint="`mesh peers` lists the machines",
+        )
+    present = [one for one in members if not one.has_left] or members
+    connected = {node.node_key, *node.hellos()}
+    alive = [
+        one
+        for one in present
+        if one.machine in connected or not is_unresponsive(context, one.machine)
+    ]
+    # A machine that has just gone still counts as responsive, but no longer as connected.
+    best = [one for one in alive if one.machine in connected] or alive or present
+    if len(best) > 1:
+        ambiguity = f"the name {text!r:.80} matches {len(best)} recipients"
+        choices = ", ".join(f"{one.address} ({one.name})" for one in best[:_NAMESAKES_MAX])
+        if any(one.name == best[0].name and one.machine != best[0].machine for one in best):
+            raise Conflict(ambiguity, hint=f"use one of: {choices}")
+        context.warn(f"{ambiguity}, of which the first is taken: {choices}")
+    if not alive:
+        context.warn(f"{best[0].name} is not responding, and gets messages only if it comes back")
+    return best[0]
+
+
+def _agents(context: Context) -> Iterator[_Recipient]:
+    replica = context.node.replica
+    for agent in replica.store.siblings(folder(replica)):
+        if (origin := replica.store.origins.get(agent)) is not None:
+            has_left = read_fields(replica, agent).register(*STATUS) == "disconnected"
+            machine = NodeKey(origin.key[: len(replica.author)])
+            yield _Recipient(id_text(agent), title_of(replica, agent), machine, has_left)
+
+
+async def _senders(context: Context) -> list[_Recipient]:
+    """Return the senders of recent messages, oldest first."""
+    memory, replica = await memory_index(context.node), context.node.replica
+    senders = []
+    for message in reversed(memory.latest(["message"], RECENT_MAX, context.can_see)):
+        reader = read_fields(replica, message)
+        cell = reader.cells.get((NS_PLAIN, _REPLY_TO, REGISTER))
+        name = reader.register(NS_PLAIN, SENDER)
+        if isinstance(cell, RegisterCell) and isinstance(cell.value, str) and isinstance(name, str):
+            senders.append(_Recipient(cell.value, name, replica.author_of(cell.dot)))
+    return senders
 
 
 async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
@@ -152,7 +208,7 @@ async def inbox(context: Context, args: InboxArgs) -> list[MessageView]:
     if messages and not args["keep"]:
         writes: list[Write] = []
         for message in messages:
-            writes.append(AddToSet(message, NS_PLAIN, _READ, own_name))
+            writes.append(AddToSet(message, NS_PLAIN, READ_BY, own_name))
             writes.append(SetRegister(message, NS_WORK, "status", "read"))
         await context.submit(writes)
     return views
@@ -170,26 +226,27 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     own_name, messages = caller_name(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)
-        recipients = set(map(str, reader.members(NS_PLAIN, _TO, SET)))
+        recipients = set(map(str, reader.members(NS_PLAIN, RECIPIENTS, SET)))
         is_mine = not addresses.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
-        is_read = own_name in reader.members(NS_PLAIN, _READ, SET)
-        if is_mine and not is_read and reader.register(NS_PLAIN, _FROM) != own_name:
+        is_read = own_name in reader.members(NS_PLAIN, READ_BY, SET)
+        if is_mine and not is_read and reader.register(NS_PLAIN, SENDER) != own_name:
             messages.append(message)
     return messages
 
 
 async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
-    """Return the recent messages to a task's holders, read or not."""
+    """Return the messages to a task's holders, read or not; of triggers, only the recent ones."""
     if not context.node.replica.store.exists(folder_named(context.node.replica.store, FOLDER)):
         return []
     memory, replica = await knowledge_index(context.node), context.node.replica
-    return [
+    recent = (
         message
         for message in memory.latest(["message"], RECENT_MAX, context.can_see)
-        if id_text(task) in read_fields(replica, message).members(NS_PLAIN, _TO, SET)
-    ]
+        if id_text(task) in read_fields(replica, message).members(NS_PLAIN, RECIPIENTS, SET)
+    )
+    return sorted({*recent, *task_messages(replica.store, task)})
 
 
 def message_view(context: Context, message: WorknodeId) -> MessageView:
@@ -200,11 +257,11 @@ def message_view(context: Context, message: WorknodeId) -> MessageView:
         "id": view["id"],
         "short": view["short"],
         "title": view["title"],
-        "from": fields.get(_FROM) or view["created"]["by"],
-        "to": [_name(context, message, address) for address in fields.get(_TO) or ()],
+        "from": fields.get(SENDER) or view["created"]["by"],
+        "to": [_name(context, message, address) for address in fields.get(RECIPIENTS) or ()],
         "text": fields.get("body") or view["title"],
         "at": view["created"]["at"],
-        "read_by": fields.get(_READ) or [],
+        "read_by": fields.get(READ_BY) or [],
     }
 
 

@@ -37,6 +37,7 @@ _ROUTINE: Final = frozenset({"checking", "queued"})
 _INCIDENTS: Final = {
     "despite_cancellation": "landed despite cancellation",
     "check_failed": "pushed without a lander, and failed the check afterwards",
+    "instructions_changed": "instructions changed: finished without a person's correction",
 }
 _HANDLED: Final = "see mesh diff TASK, and revert it if need be; then: mesh comment TASK TEXT"
 #: The latest alerts that are listed.

@@ -10,6 +10,7 @@ from mesh.core.errors import NotFound
 from mesh.features.access import audit as log_audit
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.landing import diff as patches
+from mesh.features.landing.corrections import CorrectionView, correction_views
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.waits import PULL_REQUEST
 from mesh.features.memory import messages
@@ -60,6 +61,7 @@ class TaskDetails(items.TaskDetails, DeliveryOutcome, _OnRequest):
 
     wait: Wait | None
     summary: str | None
+    corrections: list[CorrectionView]
 
 
 class Explanation(shortcuts.Cause):
@@ -128,6 +130,7 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         **outcome_of(replica, item),
         "wait": _wait(Waits(context), item),
         "summary": summary_of(replica, item),
+        "corrections": correction_views(context, item),
     }
 
 

@@ -14,6 +14,7 @@ from capability.ops import NS_COMMENT, NS_PLAIN
 from crdt.classes import define, field
 from mesh.features.index.items import State
 from mesh.features.index.service import index_of, ready_index
+from mesh.features.landing.corrections import missed_corrections
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -23,14 +24,16 @@ from mesh.worknode.delivery import LANDED
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import log, read_fields
+from mesh.worknode.store import Store
+from mesh.worknode.task_messages import task_messages
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
 #: The latest completed tasks that are looked at.
 LOOKED_AT_MAX: Final = 2_000
-_CODES: Final = frozenset({"despite_cancellation", "check_failed"})
+_CODES: Final = frozenset({"despite_cancellation", "check_failed", "instructions_changed"})
 _RECENT: Final = f"""
-    SELECT id, parent, changed_hlc FROM item
+    SELECT id, parent FROM item
     WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
     ORDER BY ended_ms DESC LIMIT {LOOKED_AT_MAX}
 """  # noqa: S608 - constants only
@@ -38,9 +41,18 @@ _RECENT: Final = f"""
 
 @define(eq=False)
 class _Known:
-    """The flags of recent tasks, by task, its last change, and whether an ancestor is cancelled."""
+    """The flags of recent tasks, by task, its messages, and whether an ancestor is cancelled."""
 
     flags: dict[tuple[WorknodeId, int, bool], list[Flag]] = field(factory=dict)
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+
+    def forget_changed(self, store: Store) -> None:
+        """A write from across a partition may be older than the task's last change."""
+        if self._store is not store:
+            self._store, self._changed, self.flags = store, store.follow(), {}
+        self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._changed}
+        self._changed.clear()
 
 
 async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
@@ -57,15 +69,16 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         return any(row is not None and row.status == CANCELLED for row in rows)
 
     if index is not None:
+        known.forget_changed(node.replica.store)
         flags = {}
-        for task, parent, changed_hlc in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
-            key = task, changed_hlc, is_cancelled(parent)
+        for task, parent in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
+            key = task, len(task_messages(node.replica.store, task)), is_cancelled(parent)
             flags[key] = known.flags[key] if key in known.flags else _flags(node.replica, task)
             await slices.next()
         known.flags = flags
     return [
         (task, flag)
-        for (task, _, _), found in known.flags.items()
+        for (task, *_), found in known.flags.items()
         for flag in found
         if not is_archived(node.replica.store, task)
     ]
@@ -73,6 +86,10 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
 
 def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
     landed_hlc = read_fields(replica, task).stamp(NS_PLAIN, LANDED)
+    if missed := missed_corrections(replica, task):
+        # Such a task may have no landing, and across a partition the correction may be the later.
+        result = replica.store.task_state(task).result
+        landed_hlc = max(landed_hlc, result.hlc if result else 0, missed[-1].hlc)
     comments = log(replica, task, NS_COMMENT, "comments")
     if landed_hlc < 0 or (comments and comments[-1][0] > landed_hlc):
         return []

@@ -8,6 +8,7 @@ from typing import Literal, TypedDict, assert_never
 from capability.ids import WorknodeId
 from mesh.core.checks import differences
 from mesh.features.agents.usage import runs_of
+from mesh.features.landing.corrections import missed_corrections
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import (
     LandingStatus,
@@ -43,6 +44,7 @@ class Flag(TypedDict):
         "check_differs",
         "flaky",
         "no_verdict",
+        "instructions_changed",
     ]
     message: str
 
@@ -122,6 +124,11 @@ def _landing_flags(
 
 
 def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
+    if missed_corrections(replica, task_id):
+        yield {
+            "code": "instructions_changed",
+            "message": "instructions changed: its agent did not see a person's correction",
+        }
     kept = [
         run
         for run in runs_of(replica, task_id)

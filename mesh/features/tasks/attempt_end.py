@@ -26,7 +26,7 @@ from mesh.worknode.text import id_bytes
 #: These only write to the log once they have submitted anything, so they may share an entry.
 _ENDING: Final = frozenset(
     {"usage_record", "change_record", "gate_verdict", "file_upload", "worker_note"}
-    | {"done", "fail", "ask", "release", "worker_abandon"}
+    | {"worker_seen", "done", "fail", "ask", "release", "worker_abandon"}
 )
 
 

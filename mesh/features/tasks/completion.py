@@ -19,7 +19,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
-from mesh.features.tasks import breakdown, early_result, judgement, reruns
+from mesh.features.tasks import breakdown, early_result, judgement, reruns, steering
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
@@ -99,6 +99,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
                 follow_up["next"] = None
             return {**work_view(context, task_id), **follow_up}
         _reject_unseen_change(context, task_id)
+        steering.require_up_to_date(context, task_id)
         if waiting := _waiting_writes(context, task_id, args["result"]):
             await context.submit(waiting)
         elif not needs_delivery(context, task_id):

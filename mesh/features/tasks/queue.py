@@ -16,7 +16,7 @@ from mesh.features.agents.claim_views import (
     describe_obstacle,
     work_view,
 )
-from mesh.features.memory.messages import tell
+from mesh.features.memory.messages import address_of, send
 from mesh.features.tasks.claims import release
 from mesh.features.tree.handlers import update_sets
 from mesh.operations.args import AssignArgs, HandoffArgs, RedriveArgs, WaitArgs
@@ -83,7 +83,7 @@ async def handoff(context: Context, args: HandoffArgs) -> WorkView:
     short, note = short_id(replica, task_id), args["note"] or ""
     title = context.view(task_id)["title"]
     text = f"{short} was handed over to you: {title}\nmesh claim {short}\n{note}"
-    await tell(context, {"to": args["to"], "text": text.strip()})
+    await send(context, *await address_of(context, args["to"]), text.strip())
     if holder is not None:
         await release(
             context,

@@ -25,7 +25,7 @@ from mesh.worknode.text import Json, from_json, iso, to_json
 CONFLICT: Final = "conflict"
 #: Returns of each cause that use no attempt. Guesses: a task that takes its turn seldom conflicts
 #: twice. Review rounds end with a question to a person.
-FREE_MAX: Final = {CONFLICT: 10, "stale": 10, "review": 100}
+FREE_MAX: Final = {CONFLICT: 10, "stale": 10, "review": 100, "corrected": 100}
 _FILES_MAX: Final = 20
 _BEHIND_MAX: Final = 64
 _REASON_CHARACTERS_MAX: Final = 4_000
@@ -37,7 +37,7 @@ class Return(TypedDict):
     The return of the delivery of `attempt`.
 
     Attributes:
-        cause: `check`, `conflict`, `stale`, `review` or `refused`.
+        cause: `check`, `conflict`, `stale`, `review`, `refused` or `corrected`.
         is_free: It used no attempt. Otherwise the attempt's failure has the whole reason.
         behind: The tasks that had conflicted on one of `files` before, as hexadecimal ids.
     """

@@ -280,11 +280,11 @@ async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *m
 
 
 async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -> None:
-    claim, closing = _claim(context, finish.node), _closing_checks(context, finish.node)
+    claim, closing = _claim(context, finish.node), closing_checks(context, finish.node)
     await submit_claim(context, claim, *more, finish, *closing)
 
 
-def _closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
+def closing_checks(context: Context, task_id: WorknodeId) -> Iterator[Write]:
     """
     Yield writes that close the unclaimed subtasks created to test a task's delivery.
 

@@ -1,20 +1,23 @@
 """
 The commands that this node's workers are running, and the streams that tell them of a lost claim.
 
-A stream sleeps until its task or an ancestor has changed. The claim reaper's pass compares the
-changed items with the streams, so a running job causes no work of its own.
+A stream sleeps until its task or an ancestor has changed, or the task has a new message.
+The claim reaper's pass compares the changed items with the streams, so a running job causes no work
+of its own.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import chain
 
 import trio
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.worknode.store import Store
+from mesh.worknode.task_messages import task_messages
 
 
 @define(eq=False)
@@ -71,6 +74,7 @@ class RunningCommands:
             return
         for commands in self.by_task.values():
             for command in commands:
-                if is_rebuilt or not self._changed.isdisjoint(command.depends_on):
+                items = chain(command.depends_on, task_messages(store, command.task))
+                if is_rebuilt or not self._changed.isdisjoint(items):
                     command.wake.set()
         self._changed.clear()

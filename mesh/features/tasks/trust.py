@@ -92,6 +92,12 @@ class Trust:
         self._passed |= seen
         return None
 
+    def doubted(self, task: WorknodeId) -> list[Text]:
+        """Return the task's own texts that are neither trusted nor vouched for."""
+        texts = texts_of(self.context.node.replica, task, is_context=False)
+        vouched, groups = self._vouched(task), self._untrusted(texts).values()
+        return [text for group in groups if _digest(task, group) not in vouched for text in group]
+
     def _inputs(self, visit: _Visit) -> Iterator[_Visit]:
         (item, is_context), replica = visit, self.context.node.replica
         store = replica.store

@@ -28,6 +28,7 @@ from mesh.features.tasks.claim_outcomes import claim_state, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.instructions import corrections_of
 from mesh.features.tasks.ready import count
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
@@ -85,6 +86,8 @@ class WorkerStatus(TypedDict):
     state: ClaimState
     #: Present if the command has run `mesh done`, which awaits the worker's commit.
     has_result: NotRequired[bool]
+    #: The keys of the task's messages that were sent with `--now`, if it has any.
+    urgent: NotRequired[list[str]]
 
 
 class Recalled(TypedDict):
@@ -343,7 +346,13 @@ async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
         state = claim_state(context, task, args["attempt"])
         if _has_claimed(context, task):
             context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
-    return {"state": state, "has_result": True} if has_result(context, task) else {"state": state}
+    found = _status(context, task, state)
+    return {**found, "has_result": True} if has_result(context, task) else found
+
+
+def _status(context: Context, task: WorknodeId, state: ClaimState) -> WorkerStatus:
+    urgent = [one.key for one in corrections_of(context.node.replica, task) if one.is_now]
+    return {"state": state, "urgent": urgent} if urgent else {"state": state}
 
 
 async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
@@ -360,9 +369,9 @@ async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
                 await node.settled()
                 state = claim_state(context, task, args["attempt"])
                 command.depends_on = frozenset(lineage(node.replica.store, task))
-                if state is not told:
-                    told = state
-                    await context.emit({"state": state})
+                if (found := _status(context, task, state)) != told:
+                    told = found
+                    await context.emit(found)
                 await command.wake.wait()
         if not command.is_finished:
             # Until the worker has opened its next stream.

@@ -7,7 +7,7 @@ It is derived on read. Each fact is listed once, in order and with its author.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Final, Literal, NamedTuple, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
@@ -69,18 +69,23 @@ class _Fact(NamedTuple):
 
 
 async def work_log(
-    context: Context, task: WorknodeId, trusts: Callable[[NodeKey], bool] = lambda _: True
+    context: Context,
+    task: WorknodeId,
+    trusts: Callable[[NodeKey], bool] = lambda _: True,
+    doubted: Container[int] = (),
 ) -> list[LogEntry]:
     """
     Return a task's work log, oldest first. Over its limits, agents' older text is dropped first.
 
     Messages and attempts' notes are left out unless the caller *trusts* their node. The trust rule
-    judges all other text before the task is claimed.
+    judges all other text before the task is claimed, and has *doubted* what was written at these
+    times and has arrived since.
     """
     messages = await messages_to(context, task)
     runs = runs_of(context.node.replica, task)
     endings = list(_endings(context, task, runs))
-    facts = [*endings, *_comments(context, task, runs, {fact.text for fact in endings})]
+    comments = _comments(context, task, runs, {fact.text for fact in endings})
+    facts = [*endings, *(fact for fact in comments if fact.hlc not in doubted)]
     facts = _with_notes(context, task, runs, facts, trusts)
     facts += _messages(context, messages, trusts)
     return _limited(_merged(sorted(map(_attributed, facts), key=lambda fact: fact.hlc)))

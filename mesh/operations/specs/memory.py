@@ -159,7 +159,7 @@ _ERROR_FIND: Final = Operation(
 
 _TELL: Final = Operation(
     "tell",
-    "mesh.features.memory.messages:tell",
+    "mesh.features.landing.telling:tell",
     (
         Argument(
             "to",
@@ -171,13 +171,23 @@ _TELL: Final = Operation(
             ),
         ),
         Argument("text", required=True, place="TEXT", help="The message."),
+        Argument(
+            "now",
+            "flag",
+            default=False,
+            help="Interrupt the task's agent, or take its delivery back.",
+        ),
     ),
     effect="write",
     acts=True,
     help="Send a message to an agent, a machine, the agent working on a task, or everyone.",
-    answer="`id, short, title, from, to, text, at, read_by`",
+    text="A message to a task corrects it: the agent of `mesh work` gets one more turn before it "
+    "delivers. The command says what will happen, and `mesh show` whether the agent has seen it.",
+    answer="`id, short, title, from, to, text, at, read_by`; for a task, its `effect` (next_run, "
+    "next_turn, interrupt, unknown, inbox, returned, return_requested, flagged or ended), and that "
+    "in words as `outlook`",
     needs="CREATE",
-    errors=((3, "no such recipient"), DENIED),
+    errors=((3, "no such recipient"), (4, "several recipients have that name"), DENIED),
     may="work",
 )
 

@@ -1,0 +1,164 @@
+"""What has become of a task's corrections: whether the work that was delivered has seen them."""
+
+from __future__ import annotations
+
+from typing import Final, Literal, TypedDict
+
+from capability.ids import WorknodeId
+from crdt.hlc import milliseconds
+from mesh.features.agents.attempt_notes import cut
+from mesh.features.agents.claim_views import claim_for_result, current_delivery
+from mesh.features.agents.usage import runs_of
+from mesh.features.landing.pull_requests import record_of
+from mesh.features.landing.receipts import receipts_of
+from mesh.features.landing.records import landing_of, target_of
+from mesh.features.tasks.instructions import (
+    Correction,
+    corrections_of,
+    is_workers,
+    unseen_by,
+    version_of,
+)
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import checked_task
+from mesh.worknode.goals import is_goal
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import iso
+
+#: The cause of a return by `mesh tell --now`.
+CORRECTED: Final = "corrected"
+RETURN_REASON: Final = "A person has taken this delivery back with a message. Follow that message."
+#: An edit of one of these changes what was asked for, also after the delivery.
+_DEFINING: Final = frozenset({"title", "description", "acceptance_criteria"})
+_TEXT_CHARACTERS_MAX: Final = 2_000
+_LISTED_MAX: Final = 50
+
+State = Literal["seen", "pending", "left_out", "missed", "late"]
+
+
+class CorrectionView(TypedDict):
+    """
+    A person's `message`, `comment` or `edit`, and whether the task's agent has it.
+
+    Attributes:
+        state: `pending` until a run has `seen` it. It is `left_out` by `--trust`, or `missed` by
+            work that is therefore flagged, or so `late` that it changes nothing.
+    """
+
+    kind: str
+    by: str
+    at: str
+    text: str
+    fields: list[str]
+    is_now: bool
+    state: State
+
+
+def is_steerable(replica: Replica, task: WorknodeId) -> bool:
+    """Return whether a task's run makes the work itself, unlike that of a goal or a check."""
+    record = replica.store.worknodes.get(task)
+    return record is not None and not is_goal(record) and not checked_task(replica.store, task)
+
+
+def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
+    """Return the claim whose work has landed, is the result, or is delivered."""
+    state, delivery = replica.store.task_state(task), current_delivery(replica, task)
+    if (landing := landing_of(replica, task)) is not None:
+        # A delivery may have been pushed while another node returned it, and then been replaced.
+        receipts, pull = receipts_of(replica, task), record_of(replica, task)
+        pushed = (r for r in receipts if r["commit"] == landing["commit"] and not r["found"])
+        commits = [*(r["delivered"] for r in pushed), landing["merged"], pull and pull["delivered"]]
+        versions = (
+            (run.claim, version_of(replica, task, run.claim)) for run in runs_of(replica, task)
+        )
+        by_commit = {version.commit: claim for claim, version in versions if version}
+        for commit in filter(None, commits):
+            if commit in by_commit:
+                return by_commit[commit]
+    if state.result is not None:
+        return claim_for_result(replica, task, state.result)
+    if delivery is None:
+        return None
+    return state.claims.get((replica.author_of(delivery.dot), delivery.attempt))
+
+
+def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
+    """Return the corrections for which a task's finished work is flagged "instructions changed"."""
+    if not corrections_of(replica, task) or not is_steerable(replica, task):
+        return []
+    claim = _finished_claim(replica, task)
+    if claim is None or not (version_of(replica, task, claim) or target_of(replica, task)):
+        return []
+    result = replica.store.task_state(task).result
+    ends = (run.end for run in runs_of(replica, task) if run.claim == claim and run.end)
+    delivered_hlc = next(ends, result or claim).hlc
+
+    def matters(one: Correction) -> bool:
+        if one.kind != "message" and _DEFINING.isdisjoint(one.fields):
+            return one.hlc < delivered_hlc
+        return one.was_open or result is None or one.hlc < result.hlc
+
+    return list(filter(matters, unseen_by(replica, task, claim)))
+
+
+def may_be_pushed(replica: Replica, task: WorknodeId) -> bool:
+    """Return whether a lander has begun to push a task's delivery to the target."""
+    delivery, target = current_delivery(replica, task), target_of(replica, task)
+    if delivery is None or target is None or target["pull_request"]:
+        return False
+    commit = delivery.document.get("commit")
+    return any(receipt["delivered"] == commit for receipt in receipts_of(replica, task))
+
+
+def is_taken_back(replica: Replica, task: WorknodeId) -> bool:
+    """Return whether a delivery has missed a `--now`, whose sender could not return it."""
+    urgent = [one for one in missed_corrections(replica, task) if one.is_now]
+    if not urgent or replica.store.worknodes[task].is_exclusive:
+        return False
+    claim = _finished_claim(replica, task)
+    version = claim and version_of(replica, task, claim)
+    if version is None:
+        # A worker that records nothing may never be known to have the message.
+        return claim is not None and any(one.hlc > claim.hlc for one in urgent)
+    return any(one.key not in version.left_out for one in urgent)
+
+
+def correction_views(context: Context, task: WorknodeId) -> list[CorrectionView]:
+    """Return the messages to a task, and the other corrections that its first prompt lacked."""
+    replica = context.node.replica
+    corrections = corrections_of(replica, task)
+    runs = [run.claim for run in runs_of(replica, task)] if corrections else []
+    finished = _finished_claim(replica, task) if runs else None
+    claim = finished or next(reversed(runs), None)
+    version = claim and version_of(replica, task, claim)
+    unseen = set(unseen_by(replica, task, claim) if claim else corrections)
+    missed = missed_corrections(replica, task)
+    has_worker = claim is not None and is_workers(replica, claim)
+    is_over = replica.store.task_state(task).result or (finished and is_steerable(replica, task))
+
+    def state(one: Correction) -> State:
+        if one not in unseen and (has_worker or one.is_read):
+            return "seen"
+        if version and one.key in version.left_out:
+            return "left_out"
+        return "missed" if one in missed else "late" if is_over else "pending"
+
+    listed = [
+        one
+        for one in corrections
+        if one.kind == "message"
+        or (has_worker and state(one) != "late" and (one in unseen or one.hlc > runs[0].hlc))
+    ]
+    return [
+        {
+            "kind": one.kind,
+            "by": one.by or context.labels()(one.signer),
+            "at": iso(milliseconds(one.hlc)),
+            "text": cut(one.text, _TEXT_CHARACTERS_MAX),
+            "fields": list(one.fields),
+            "is_now": one.is_now,
+            "state": state(one),
+        }
+        for one in listed[-_LISTED_MAX:]
+    ]

@@ -1,0 +1,98 @@
+"""
+Whether a person or an agent has changed an open task's text. A signature names only a machine.
+
+A guard adds a mark to the entry of each such change. Released nodes store and ignore the marks, and
+write none.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN
+from mesh.core.workers import is_job_session
+from mesh.core.writes import Append, SetRegister, Write
+from mesh.features.agents.authority import AGENT_PROGRAMS, is_agent, is_restricted_to_fields
+from mesh.features.agents.claim_views import Caller
+from mesh.features.memory.handlers import caller_name, tasks_claimed_by
+from mesh.operations.context import Context
+from mesh.worknode.reading import read_fields
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.view import kind_of
+
+#: A log in the namespace of the text that it is about. A mark has `fields`, and `by` if a person
+#: has changed them.
+MARKS: Final = "_edits"
+COMMENTS: Final = "comments"
+#: The fields that a prompt quotes.
+TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
+#: A larger batch is an import's, and may have no room for marks.
+_WRITES_MAX: Final = 64
+_COMMENTING: Final = frozenset({"comment", "update", "edit"})
+_AGENT_NAME: Final = re.compile(rf"(\S+ )?({'|'.join(AGENT_PROGRAMS)})\S* \S+ at ")
+
+
+def is_persons_name(name: Json) -> bool:
+    """Return whether a text without a mark counts as a person's, by the name of its author."""
+    return isinstance(name, str) and not _AGENT_NAME.match(name)
+
+
+def is_persons_comment(comment: Json) -> bool:
+    """Like `is_persons_name`. Questions and answers have a type, and end or start a run."""
+    is_plain = isinstance(comment, dict) and "type" not in comment
+    return is_plain and is_persons_name(comment.get("author"))
+
+
+def speaks_for_person(context: Context, task: WorknodeId) -> bool:
+    """
+    Return whether the caller's message or edit is a person's correction of *task*.
+
+    A program that has no task, such as an assistant that uses MCP, passes on its user's words.
+    """
+    held = tasks_claimed_by(context, Caller.of(context))
+    is_working = is_job_session(context.session) or task in held
+    return not is_working and not (held and _is_program(context))
+
+
+def _is_program(context: Context) -> bool:
+    return is_agent(context) and not (context.token is not None and context.token.is_browser)
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Return the marks for *writes*. A comment needs one only if its author's name misleads."""
+    if len(writes) > _WRITES_MAX:
+        return ()
+    edits: dict[WorknodeId, list[SetRegister]] = {}
+    marks: list[Write] = []
+    for write in writes:
+        match write:
+            case SetRegister(name=name) if name in TEXTS and write.ns == NS_PLAIN:
+                if _is_open_task(context, write.node):
+                    edits.setdefault(write.node, []).append(write)
+            case Append(name="comments") if context.operation in _COMMENTING:
+                if write.ns == NS_COMMENT and _is_open_task(context, write.node):
+                    is_person = not _is_program(context) and speaks_for_person(context, write.node)
+                    if is_person != is_persons_comment(to_json(write.value)):
+                        marks.append(_mark(context, write, [COMMENTS], is_person=is_person))
+    for task, changes in edits.items():
+        fields = read_fields(context.node.replica, task)
+        new = [w.name for w in changes if (w.value or None) != fields.register(NS_PLAIN, w.name)]
+        is_person = bool(new) and speaks_for_person(context, task)
+        marks.append(_mark(context, changes[0], new, is_person=is_person))
+    return () if marks and is_restricted_to_fields(context) else marks
+
+
+def _is_open_task(context: Context, item: WorknodeId) -> bool:
+    store = context.node.replica.store
+    return kind_of(store, item) in CLAIMABLE and store.task_state(item).result is None
+
+
+def _mark(
+    context: Context, write: SetRegister | Append, fields: list[str], *, is_person: bool
+) -> Write:
+    mark = {"fields": fields, "by": caller_name(context)} if is_person else {}
+    return Append(write.node, write.ns, MARKS, from_json(mark))

@@ -1,0 +1,181 @@
+"""
+The version of a task's instructions: people's corrections, and which of them each run has seen.
+
+A *correction* is a person's message, comment or edit. A version is a set of their keys and not a
+time, since a correction from across a partition may be older than the run that has missed it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from hashlib import blake2b
+from typing import Final, Literal, NamedTuple
+
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
+from crdt.cells import LOG, REGISTER, SET, Dot, DotCell, RegisterCell, dot_entry
+from crdt.classes import define, field
+from crdt.codec import encode
+from mesh.core.workers import is_job_session
+from mesh.features.agents.registry import agent_of, session_name
+from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER
+from mesh.features.policy.edits import (
+    COMMENTS,
+    MARKS,
+    TEXTS,
+    is_persons_comment,
+    is_persons_name,
+)
+from mesh.replica.replica import Replica
+from mesh.worknode.reading import log, read_fields
+from mesh.worknode.record import Worknode
+from mesh.worknode.task_messages import task_messages
+from mesh.worknode.task_state import Step
+from mesh.worknode.text import Json, to_json
+
+#: A log in the work namespace, to which a worker adds what its run has been given.
+SEEN: Final = "_seen"
+#: The latest corrections that count, so that their keys fit in one field.
+CORRECTIONS_MAX: Final = 500
+_KEY_BYTES: Final = 6
+
+
+class Correction(NamedTuple):
+    """
+    One change that a person has made to a task's instructions.
+
+    Attributes:
+        by: The person's name; empty if only the machine is known.
+        text: That of a message or comment. An edit has `fields` instead.
+        is_now: It was sent with `--now`.
+        was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
+        is_read: Someone has marked the message as read.
+    """
+
+    hlc: int
+    signer: NodeKey
+    kind: Literal["message", "comment", "edit"]
+    by: str
+    text: str = ""
+    fields: tuple[str, ...] = ()
+    is_now: bool = False
+    was_open: bool = False
+    is_read: bool = False
+
+    @property
+    def key(self) -> str:
+        identity = encode((self.hlc, self.signer, self.kind, self.text, self.fields))
+        return blake2b(identity, digest_size=_KEY_BYTES).hexdigest()
+
+
+@define
+class Version:
+    """
+    What a worker has recorded of one run.
+
+    Attributes:
+        left_out: The corrections that `--trust` has kept from it.
+        turns_left: The further turns that its agent can still be given.
+        commit: What it has delivered.
+    """
+
+    seen: set[str] = field(factory=set)
+    left_out: set[str] = field(factory=set)
+    turns_left: int = 0
+    commit: str | None = None
+
+
+def corrections_of(replica: Replica, task: WorknodeId) -> list[Correction]:
+    """Return a task's corrections, oldest first. Buffered writes count once they are in the log."""
+    record = replica.store.worknodes.get(task)
+    if record is None:
+        return []
+    found = [*_messages(replica, task), *_comments(replica, record), *_edits(replica, record)]
+    return sorted(found)[-CORRECTIONS_MAX:]
+
+
+def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
+    for message in task_messages(replica.store, task):
+        fields = read_fields(replica, message)
+        body, by = fields.cells.get((NS_PLAIN, "body", REGISTER)), fields.register(NS_PLAIN, SENDER)
+        stored = to_json(fields.register(NS_PLAIN, CORRECTION))
+        mark = stored if isinstance(stored, dict) else {"is_person": is_persons_name(by)}
+        if isinstance(body, RegisterCell) and body.value and mark.get("is_person") is True:
+            yield Correction(
+                body.hlc,
+                replica.author_of(body.dot),
+                "message",
+                str(by),
+                str(body.value),
+                is_now=mark.get("is_now") is True,
+                was_open=mark.get("was_open") is True,
+                is_read=bool(fields.members(NS_PLAIN, READ_BY, SET)),
+            )
+
+
+def _comments(replica: Replica, record: Worknode) -> Iterator[Correction]:
+    marks = {dot_entry(at): mark for at, _, mark in _mappings(record, NS_COMMENT, MARKS)}
+    for at, hlc, comment in _mappings(record, NS_COMMENT, COMMENTS):
+        mark = marks.get(dot_entry(at))
+        if comment.get("text") and (is_persons_comment(comment) if mark is None else "by" in mark):
+            by = str((mark or {}).get("by") or comment.get("author"))
+            yield Correction(hlc, replica.author_of(at), "comment", by, str(comment["text"]))
+
+
+def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:
+    """Yield the marked edits, and the last one of each field if a released node has made it."""
+    explained = set(map(dot_entry, record.creates))
+    for at, hlc, mark in _mappings(record, NS_PLAIN, MARKS):
+        explained.add(dot_entry(at))
+        if fields := tuple(name for name in TEXTS if name in _texts(mark.get("fields"))):
+            signer, by = replica.author_of(at), str(mark.get("by"))
+            yield Correction(hlc, signer, "edit", by, fields=fields, was_open=True)
+    for name in TEXTS:
+        cell = record.cells.get((NS_PLAIN, name, REGISTER))
+        if isinstance(cell, RegisterCell) and dot_entry(cell.dot) not in explained:
+            yield Correction(cell.hlc, replica.author_of(cell.dot), "edit", "", fields=(name,))
+
+
+def _mappings(record: Worknode, ns: int, name: str) -> Iterator[tuple[Dot, int, dict[str, Json]]]:
+    cell = record.cells.get((ns, name, LOG))
+    for at, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
+        stored = to_json(value)
+        yield at, hlc, stored if isinstance(stored, dict) else {}
+
+
+def _texts(value: Json) -> list[str]:
+    return [item for item in value if isinstance(item, str)] if isinstance(value, list) else []
+
+
+def version_of(replica: Replica, task: WorknodeId, claim: Step) -> Version | None:
+    """Return what the run of *claim* has been given; None if its worker has recorded nothing."""
+    version, author = None, replica.author_of(claim.at)
+    for _, signer, value in log(replica, task, NS_WORK, SEEN):
+        stored = to_json(value)
+        if isinstance(stored, dict) and (signer, stored.get("attempt")) == (author, claim.attempt):
+            version = version or Version()
+            version.seen.update(_texts(stored.get("seen")))
+            version.left_out.update(_texts(stored.get("left_out")))
+            turns, commit = stored.get("turns_left"), stored.get("commit")
+            version.turns_left = turns if type(turns) is int else 0
+            version.commit = commit if isinstance(commit, str) else version.commit
+    return version
+
+
+def is_workers(replica: Replica, claim: Step) -> bool:
+    """Return whether a job of `mesh work` has made a claim."""
+    agent = agent_of(replica, replica.author_of(claim.at), claim.session)
+    return is_job_session(session_name(replica, agent))
+
+
+def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correction]:
+    """
+    Return the corrections that the run of *claim* has not been given.
+
+    Without a record, as from a released worker, it is taken to have those from before its claim.
+    """
+    corrections = corrections_of(replica, task)
+    version = version_of(replica, task, claim) if corrections else None
+    if version is not None:
+        return [one for one in corrections if one.key not in version.seen]
+    return [one for one in corrections if one.hlc > claim.hlc and not one.is_read]

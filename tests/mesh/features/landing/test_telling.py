@@ -1,0 +1,346 @@
+"""What becomes of a person's message, comment or edit at each stage of a task, on the node."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from mesh.core.errors import Conflict, Denied, NotFound, Precondition, UsageError
+from mesh.features.memory import messages
+from tests.mesh.features.members import mesh_of, until
+from tests.mesh.worker.git.projects import running_nodes
+
+pytestmark = pytest.mark.integration
+
+JOB, PERSON = "@worker-1:9:1", "@ana"
+COMMIT, SECOND, MERGE = "c" * 40, "e" * 40, "d" * 40
+CHANGED = "instructions_changed"
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    with running_nodes(tmp_path) as running:
+        yield running
+
+
+def begin(job, task, *, records=True, trust=None, **target):
+    """Claim a task and start its agent, as a worker does; return the attempt."""
+    attempt = {"node": task, "attempt": job.call("claim", {"node": task})["claim"]["attempt"]}
+    job.call("change_begin", {"node": task, "target": "main", "via": "origin", **target})
+    if records:
+        take_turn(job, attempt, 3, trust)
+    return attempt
+
+
+def take_turn(job, attempt, turns_left, trust=None):
+    found = job.call("worker_instructions", {"node": attempt["node"], "trust": trust})
+    keys = {"seen": [one["key"] for one in found["corrections"]], "left_out": found["left_out"]}
+    job.call("worker_seen", {**attempt, **keys, "turns_left": turns_left})
+    return found
+
+
+def deliver(job, attempt, commit=COMMIT, *, records=True):
+    if records:
+        job.call("worker_seen", {**attempt, "commit": commit})
+    job.call("done", {"node": attempt["node"], "commit": commit})
+
+
+def receipt(lander, task, commit=COMMIT, **more):
+    what = {"node": task, "delivered": commit, "commit": MERGE, "outcome": "unchecked"}
+    lander.call("landing_receipt", {**what, **more})
+
+
+def accept(lander, task, commit=COMMIT):
+    landing = {"node": task, "branch": "main", "commit": MERGE, "merged": commit}
+    lander.call("landing_accept", landing)
+
+
+def land(lander, task, commit=COMMIT):
+    lander.call("landing_claim", {"node": task, "commit": commit})
+    receipt(lander, task, commit)
+    accept(lander, task, commit)
+
+
+def tell(person, task, *, now=None):
+    return person.call("tell", {"to": task, "text": "Use Redis", "now": now})["effect"]
+
+
+def edit(person, task, name="description"):
+    person.call("update", {"node": task, "set": [[name, "Use Redis"]]})
+
+
+def comment(person, task):
+    person.call("comment", {"node": task, "text": "Use Redis"})
+
+
+def states(client, task):
+    return [one["state"] for one in client.show(task)["corrections"]]
+
+
+def is_flagged(client, task):
+    return CHANGED in [flag["code"] for flag in client.show(task)["flags"]]
+
+
+def alerted(client):
+    causes = client.call("report", {})["causes"]
+    found = [cause for cause in causes if cause["code"] == CHANGED and cause["needs_person"]]
+    return {task["id"] for cause in found for task in cause["tasks"]}
+
+
+def test_a_message_is_pending_until_a_run_has_it(nodes):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    task = ana.new("Cache")
+    assert (tell(ana, task), states(ana, task)) == ("next_run", ["pending"])
+    attempt = begin(job, task)
+    assert [tell(ana, task), tell(ana, task, now=True)] == ["next_turn", "interrupt"]
+    assert states(ana, task) == ["seen", "pending", "pending"]
+    assert len(job.call("worker_status", attempt)["urgent"]) == 1
+    take_turn(job, attempt, 0)
+    assert states(ana, task) == ["seen"] * 3
+    deliver(job, attempt)
+    land(ana, task)
+    assert tell(ana, task, now=True) == "ended"
+    edit(ana, task)
+    assert states(ana, task)[3:] == ["late"]
+    assert not is_flagged(ana, task) and not alerted(ana)
+
+
+def test_after_delivery_a_message_or_a_new_definition_flags_and_a_comment_does_not(nodes):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    changes = {
+        "message": tell,
+        "title": lambda *on: edit(*on, "title"),
+        "description": edit,
+        "criteria": lambda *on: edit(*on, "acceptance_criteria"),
+        "comment": comment,
+        "notes": lambda *on: edit(*on, "notes"),
+        "Use Redis": lambda *on: edit(*on, "title"),
+    }
+    tasks = {name: ana.new(name) for name in changes}
+    for name, task in tasks.items():
+        deliver(job, begin(job, task))
+        changes[name](ana, task)
+        land(ana, task)
+        assert ana.stage(task) == "done"
+    flagged = [name for name, task in tasks.items() if is_flagged(ana, task)]
+    assert flagged == ["message", "title", "description", "criteria"]
+    assert alerted(ana) == {tasks[name] for name in flagged}
+    comment(ana, tasks["message"])
+    assert alerted(ana) == {tasks[name] for name in flagged[1:]}
+
+
+def test_an_agents_text_changes_no_version(nodes):
+    ana, job, other = nodes.client(PERSON), nodes.client(JOB), nodes.client("@claude:7:1")
+    task = ana.new("Cache")
+    other.call("claim", {"node": ana.new("Other")})
+    attempt = begin(job, task)
+    for agent in (job, other):
+        comment(agent, task)
+        agent.call("update", {"node": task, "append": "More", "add": [["comments", "A note"]]})
+        assert tell(agent, task) == "next_run"
+    with pytest.raises(Denied):
+        tell(other, task, now=True)
+    assert job.call("worker_instructions", {"node": task})["corrections"] == []
+    # An agent's later edit does not hide a person's.
+    edit(ana, task)
+    other.call("update", {"node": task, "append": "More"})
+    deliver(job, attempt)
+    assert states(ana, task) == ["missed"]
+
+
+def test_an_assistant_passes_on_its_users_correction_through_mcp(nodes):
+    ana, job, assistant = nodes.client(PERSON), nodes.client(JOB), nodes.client("@claude:7:1")
+    task = ana.new("Cache")
+    begin(job, task)
+
+    def use(tool, **arguments):
+        params = {"name": tool, "arguments": {"id": task, **arguments}}
+        message = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+        return assistant.call("mcp", {"message": json.dumps(message)})["reply"]["result"]
+
+    assert "interrupted" in use("update", tell="Use Redis", now=True)["content"][0]["text"]
+    assert use("update", now=True)["isError"]
+    assert "(pending): Use Redis" in use("show")["content"][0]["text"]
+    assert [one["is_now"] for one in ana.show(task)["corrections"]] == [True]
+
+
+@pytest.mark.parametrize("gate", [None, {"human": True}, {"run": "true"}])
+def test_now_takes_a_delivery_back_without_using_an_attempt(nodes, gate):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    task = ana.new("Cache", set=[["max_retries", "0"]])
+    if gate:
+        ana.call("gate_add", {"name": "eyes", **gate})
+    deliver(job, begin(job, task))
+    assert tell(ana, task, now=True) == "returned"
+    assert (ana.stage(task), states(ana, task)) == ("ready", ["pending"])
+    deliver(job, begin(job, task), SECOND)
+    assert ana.show(task)["attempts"][0]["outcome"] == "returned"
+    assert states(ana, task) == ["seen"] and not is_flagged(ana, task)
+
+
+def test_a_lander_returns_what_it_holds_but_not_what_it_may_have_pushed(nodes):
+    ana, job, lander = nodes.client(PERSON), nodes.client(JOB), nodes.client("lander")
+    task = ana.new("Cache", set=[["max_retries", "0"]])
+    deliver(job, begin(job, task))
+    lander.call("landing_claim", {"node": task, "commit": COMMIT})
+    assert tell(ana, task, now=True) == "return_requested"
+    with pytest.raises(Conflict):
+        receipt(lander, task)
+    assert ana.stage(task) == "ready"
+
+    deliver(job, begin(job, task), SECOND)
+    receipt(lander, task, SECOND)
+    lander.call("landing_release", {"node": task})
+    assert tell(ana, task, now=True) == "flagged"
+    lander.call("landing_claim", {"node": task, "commit": SECOND})
+    accept(lander, task, SECOND)
+    assert alerted(ana) == {task}
+
+
+def test_an_exclusive_delivery_is_never_taken_back(nodes):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    ana.call("voters_add", {"who": "anna"})
+    task = ana.new("Migrate", exclusive=True)
+    deliver(job, begin(job, task))
+    assert tell(ana, task, now=True) == "flagged"
+    land(ana, task)
+    assert alerted(ana) == {task}
+
+
+def test_a_pull_request_is_taken_back_and_is_flagged_if_it_is_merged_all_the_same(nodes):
+    ana, job, writer = nodes.client(PERSON), nodes.client(JOB), nodes.client("writer")
+    task = ana.new("Cache")
+    deliver(job, begin(job, task, pull_request=True))
+    receipt(writer, task)
+    record = {"node": task, "delivered": COMMIT, "fields": [["number", 7]]}
+    writer.call("pull_request_record", record)
+    assert tell(ana, task, now=True) == "returned"
+    deliver(job, begin(job, task, pull_request=True), SECOND)
+    assert not is_flagged(ana, task)
+    merge = {"node": task, "branch": "main", "commit": "f" * 40, "head": COMMIT}
+    writer.call("pull_request_merged", merge)
+    assert alerted(ana) == {task}
+
+
+def test_work_is_flagged_for_corrections_from_across_a_partition_whenever_they_were_made(nodes):
+    ben, job = nodes.client(PERSON, "ben"), nodes.client(JOB)
+    early, late = ([job.new("Cache") for _ in range(n)] for n in (3, 2))
+    returned = job.new("Returned")
+    deliver(job, begin(job, returned))
+    with nodes.cut_off("ben"):
+        for change, task in zip((tell, edit, comment), early, strict=True):
+            change(ben, task)
+        for task in (*early, *late):
+            deliver(job, begin(job, task))
+            land(job, task)
+        land(job, returned)
+        assert not alerted(job)
+        for change, task in zip((tell, edit), late, strict=True):
+            change(ben, task)
+        # The delivery that has seen the message is not the one that was pushed.
+        assert tell(ben, returned, now=True) == "returned"
+        theirs = nodes.client(JOB, "ben")
+        deliver(theirs, begin(theirs, returned), SECOND)
+    assert alerted(job) == alerted(ben) == {*early, *late, returned}
+
+
+def test_a_worker_that_records_nothing_has_only_what_came_before_its_claim(nodes):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    before, during = ana.new("Before"), ana.new("During")
+    tell(ana, before, now=True)
+    for task in (before, during):
+        attempt = begin(job, task, records=False)
+        if task == during:
+            assert tell(ana, task) == "unknown"
+        deliver(job, attempt, records=False)
+        land(ana, task)
+    assert alerted(ana) == {during}
+
+
+def test_untrusted_text_is_left_out_and_takes_nothing_back(nodes):
+    ana, ben, job = nodes.client(PERSON), nodes.client("@ben", "ben"), nodes.client(JOB)
+    task = ana.new("Cache")
+    job.call("worker_claim", {"trust": ["me"], "skip": [task]})
+    attempt = begin(job, task, trust=["me"])
+    nodes.agree()
+    for change in (comment, edit, lambda *on: tell(*on, now=True)):
+        change(ben, task)
+    nodes.agree()
+    found = take_turn(job, attempt, 3, ["me"])
+    brief = job.call("brief", {"node": task, "trust": ["me"]})
+    hooked = job.call("hook", {"tool": "claude", "event": "UserPromptSubmit"})
+    assert "Redis" not in json.dumps([found, brief["work_log"], hooked])
+    assert not job.call("prime", {})["messages"]
+    assert states(ana, task) == ["left_out"] * 3
+    deliver(job, attempt)
+    land(ana, task)
+    assert alerted(ana) == {task}
+
+
+def test_an_agent_cannot_finish_past_a_correction_or_keep_an_outdated_result(nodes):
+    ana, job = nodes.client(PERSON), nodes.client(JOB)
+    task = ana.new("Cache")
+    job.call("claim", {"node": task})
+    attempt = {"node": task, "attempt": 1}
+    take_turn(job, attempt, 3)
+    tell(ana, task)
+    with pytest.raises(Precondition):
+        job.call("done", {"node": task})
+    take_turn(job, attempt, 2)
+    assert job.call("done", {"node": task})["stage"] == "done"
+
+    attempt = begin(job, task := ana.new("In a worktree"))
+    job.call("done", {"node": task, "result": "in memory"})
+    assert job.call("worker_status", attempt)["has_result"]
+    tell(ana, task)
+    take_turn(job, attempt, 2)
+    assert "has_result" not in job.call("worker_status", attempt)
+
+
+def test_a_message_outlasts_any_number_of_later_ones_until_it_is_archived(nodes, monkeypatch):
+    monkeypatch.setattr(messages, "RECENT_MAX", 1)
+    ana = nodes.client(PERSON)
+    task = ana.new("Cache")
+    sent = ana.call("tell", {"to": task, "text": "Use Redis"})
+    assert ana.call("tell", {"to": "all", "text": "Lunch"})["effect"] is None
+    assert [entry["text"] for entry in ana.call("brief", {"node": task})["work_log"]] == [
+        "Use Redis"
+    ]
+    ana.call("archive", {"node": sent["id"]})
+    assert states(ana, task) == []
+    with pytest.raises(UsageError):
+        tell(ana, "all", now=True)
+
+
+async def test_a_name_means_the_living_machine_or_agent_or_is_refused(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+
+        async def install(folder):
+            member = await members.join("notebook")
+            await member.do("claim", "bob", node=await member.new(folder))
+            await members.agree(anna, member)
+            return member
+
+        async def remove(member, folder):
+            await members.close("notebook")
+            (tmp_path / "notebook").rename(tmp_path / folder)
+            await until(lambda: member.node.node_key not in anna.node.hellos())
+
+        old = await install("first")
+        for folder in ("second", "third"):
+            await remove(old, folder)
+            old = await install(folder)
+            for name in ("notebook", "bob", "bob at notebook"):
+                await anna.do("tell", to=name, text=name)
+            await members.agree(anna, old)
+            assert len(await old.do("inbox", "bob")) == 3
+        await remove(old, "last")
+        with pytest.raises(Conflict) as refused:
+            await anna.do("tell", to="notebook", text="Hello")
+        assert old.node.node_key.hex() in refused.value.hint
+        await anna.do("tell", to=old.node.node_key.hex(), text="Hello")
+        await anna.do("revoke", who=old.node.node_key.hex(), yes=True)
+        with pytest.raises(NotFound):
+            await anna.do("tell", to=old.node.node_key.hex(), text="Hello")
