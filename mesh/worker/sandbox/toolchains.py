@@ -193,7 +193,7 @@ TOOLCHAINS: Final = (
     ),
     Toolchain(
         "rustup",
-        (Place("~/.rustup", "RUSTUP_HOME", "settings.toml toolchains"),),
+        (Place("~/.rustup", "RUSTUP_HOME", "settings.toml toolchains update-hashes"),),
         variables="RUSTUP_TOOLCHAIN",
         version_files="rust-toolchain rust-toolchain.toml",
         programs=("rustc --version",),
