@@ -92,8 +92,11 @@ class Gitea(Rest):
             return tuple(sorted(allowed, key=lambda it: it != found.get("default_merge_style")))
 
         path = self.path(f"/branches/{quote(branch)}")
-        approvals = self.http.get(path, lambda it: int(it.get("required_approvals") or 0))
-        return Rules(approvals=approvals, methods=self.http.get(self.path(), methods))
+        approvals, is_protected = self.http.get(
+            path, lambda it: (int(it.get("required_approvals") or 0), bool(it.get("protected")))
+        )
+        allowed = self.http.get(self.path(), methods)
+        return Rules(approvals=approvals, methods=allowed, is_protected=is_protected)
 
     def dequeued(self, pull: PullRequest) -> None:
         """Gitea has no merge queue."""

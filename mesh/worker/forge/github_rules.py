@@ -15,6 +15,10 @@ _METHODS: Final = {
     "rebase": "allow_rebase_merge",
 }
 _LINEAR: Final = ("squash", "rebase")
+#: The rules that a merge which is pushed directly cannot meet.
+_AGAINST_PUSHES: Final = frozenset(
+    {"pull_request", "required_status_checks", "merge_queue", "required_deployments", "update"}
+)
 #: By their names in rulesets and in classic protection.
 _OTHERS: Final = {
     "required_review_thread_resolution": "resolved conversations",
@@ -39,6 +43,7 @@ def read(api: Rest, branch: str) -> Rules:
         checks=tuple(sorted({name for part in parts for name in part.checks})),
         others=tuple(sorted({words for part in parts for words in part.others})),
         methods=tuple(name for name in _METHODS if all(name in part.methods for part in parts)),
+        is_protected=any(part.is_protected for part in parts),
     )
 
 
@@ -67,6 +72,7 @@ def _of_ruleset(found: Any) -> Rules:
         checks=tuple(text(it["context"]) for it in given.get("required_status_checks") or ()),
         others=_others({kind: True, **given}),
         methods=tuple(given.get("allowed_merge_methods") or usual),
+        is_protected=kind in _AGAINST_PUSHES,
     )
 
 
@@ -78,6 +84,7 @@ def _classic(found: Any) -> Rules:
         checks=tuple(map(text, (found.get("required_status_checks") or {}).get("contexts") or ())),
         others=_others(enabled | reviews),
         methods=_LINEAR if enabled.get("required_linear_history") else tuple(_METHODS),
+        is_protected=True,
     )
 
 

@@ -127,6 +127,7 @@ class Rules:
         others: In words, the rules that only the forge can evaluate.
         methods: The allowed methods, the preferred one first.
         hides_checks: The token cannot read the checks of apps.
+        is_protected: The forge may refuse a direct push.
     """
 
     approvals: int = 0
@@ -134,6 +135,7 @@ class Rules:
     others: tuple[str, ...] = ()
     methods: tuple[str, ...] = ("merge", "squash", "rebase")
     hides_checks: bool = False
+    is_protected: bool = False
 
 
 @frozen(kw_only=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from mesh.worker.forge.discovery import Location, connect, printed_token
 from mesh.worker.forge.protocol import ForgeRefused, Result, Rules, State, TokenRefused
@@ -78,7 +79,7 @@ def test_rules_are_read_as_far_as_the_token_may(stand_in, is_ruleset, user):
     )
     if (is_ruleset, user) == (False, "bot"):
         expected = Rules(checks=("test",), methods=("merge", "rebase"))
-    assert adapter(stand_in, user).rules("main") == expected
+    assert adapter(stand_in, user).rules("main") == evolve(expected, is_protected=True)
 
 
 def test_an_administrator_passes_over_no_rule(stand_in, tmp_path):
