@@ -42,14 +42,14 @@ HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
     "adopt": ("cli.commands.access:adopt", OPERATIONS["adopt"].help),
     "audit": ("cli.commands.access:audit", OPERATIONS["audit"].help),
     "agents": ("cli.commands.status:agents", OPERATIONS["agents"].help),
-    "work": ("cli.commands.work:work", "Run a command for each task that is ready."),
+    "work": ("cli.commands.work:work", "Have an agent or a command work on the tasks."),
     "sandbox": (
         "cli.commands.sandbox:sandbox",
         "Run a command confined, as `mesh work --sandbox` would.",
     ),
     "drain": ("cli.commands.work:drain", "Let `mesh work` finish its running tasks and exit."),
     "wait": ("cli.commands.wait:wait", OPERATIONS["wait"].help),
-    "setup": ("cli.commands.setup:setup", "Connect a coding agent to the mesh through its hooks."),
+    "setup": ("cli.commands.setup:setup", "Set this repository up for `mesh work`, and try it."),
     "install-hooks": (
         "cli.commands.git:install_hooks",
         "Install git hooks that record commits and failed checks.",
@@ -120,9 +120,10 @@ COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 
 #: The commands that `mesh --help` shows. It must fit on one screen; `mesh help --all` has the rest.
 _COMMON: Final = {
-    "Set up": ("init", "up", "invite", "join", "status"),
-    "Work on tasks": ("create", "import", "list", "show", "ready", "claim", "done"),
-    "Run agents": ("work", "setup", "review", "answer", "report", "ui"),
+    "Start here, in your repository": ("setup", "create", "work", "report"),
+    "Follow the work": ("list", "show", "review", "answer", "ui"),
+    "Work on tasks yourself": ("import", "ready", "claim", "done"),
+    "Run machines": ("invite", "join", "init", "up", "status", "doctor"),
 }
 
 

@@ -16,11 +16,11 @@ import click
 
 from cli import interrupts
 from cli.app import App
+from cli.client.repository import first_line, git_directory
 from cli.coding_agents.agent_files import EVENTS
 from cli.coding_agents.diagnostics import check_hooks
 from cli.output import diagnostics as findings
 from cli.output.diagnostics import Finding
-from cli.output.render import one_line
 from cli.parsing.options import command
 from cli.parsing.parameter_types import read_text
 from mesh.core.errors import MeshError, NotFound, UsageError
@@ -81,7 +81,12 @@ def doctor(
     ticket: str | None,
     ticket_file: Any,
 ) -> None:
-    """Diagnose this node's problems and print a remedy for each. Exits with 1 if there are any."""
+    """
+    Diagnose this node's problems and print a remedy for each. Exits with 1 if there are any.
+
+    In a clone that `mesh setup` has prepared, it then repeats the trial run: the set-up command and
+    the check on the target, and one request to the agent's model.
+    """
     home = app.home.open(app.home.path)
     tickets = {"--ticket": ticket, "--ticket-file": ticket_file}
     named = {"--accept-absent": accept_absent, "--alone": alone, **tickets}
@@ -102,20 +107,32 @@ def doctor(
     if repair:
         _repair(app, home, accept_absent=accept_absent, alone=alone)
         return
+    context.exit(_diagnose(app, home))
+
+
+def _diagnose(app: App, home: Home) -> int:
     hooks = check_hooks(home.path, EVENTS)
-    findings = [*_home(home), *_database(home), *_node(app, home), *_backups(home), *hooks]
-    data = [
-        {"check": name, "ok": ok, "found": found, "remedy": remedy if not ok else None}
-        for name, ok, found, remedy in findings
-    ]
-    lines = []
-    for name, ok, found, remedy in findings:
-        lines.append(f"{'ok ' if ok else 'BAD'}  {name:<9} {one_line(found)}")
-        if not ok:
-            lines.append(f"     {'':<9} → {remedy}")
-    code = int(not all(ok for _, ok, _, _ in findings))
-    app.done(data, "\n".join(lines), code=code)
-    context.exit(code)
+    found = [*_home(home), *_database(home), *_node(app, home), *_backups(home), *hooks]
+    unprinted = found
+    if all(finding.ok for finding in found if finding.check == "node") and _is_in_set_up_clone():
+        from cli.setup.trial import run_trial  # noqa: PLC0415 - loads the worker
+
+        # The trial run may take minutes.
+        if not app.is_json:
+            app.line(None, findings.as_text(found))
+        unprinted = run_trial(app).findings
+        found = [*found, *unprinted]
+    code = int(not all(finding.ok for finding in found))
+    app.done(findings.as_data(found), findings.as_text(unprinted), code=code)
+    return code
+
+
+def _is_in_set_up_clone() -> bool:
+    if (directory := git_directory()) is None or "MESH_TASK_ID" in os.environ:
+        return False
+    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - only in a clone
+
+    return Path(directory, first_line(f"{directory}/commondir"), STATE_FILE).exists()
 
 
 def _repair(app: App, home: Home, *, accept_absent: bool, alone: bool) -> None:

@@ -1,4 +1,4 @@
-"""`mesh setup`: add the mesh to a coding agent's configuration files."""
+"""`mesh setup`: set a repository up, or add the mesh to a coding agent's settings."""
 
 from __future__ import annotations
 
@@ -25,23 +25,64 @@ _NEXT = {
 
 
 @command("setup")
-@click.argument("agent", type=click.Choice(TOOLS), metavar="|".join(TOOLS))
+@click.argument("agent", required=False, metavar="[AGENT]")
+@click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
+@click.option("--yes", "-y", is_flag=True, help="Do not ask. For scripts.")
+@click.option(
+    "--agent",
+    "runs",
+    metavar="NAME",
+    help="Have `mesh work` run this coding agent, with the arguments after --; for `custom` they "
+    "are its command. Default: one that is installed.",
+)
 @click.option(
     "--check",
     is_flag=True,
-    help="Check the agent's settings without changing them; exit with 1 if they are incomplete.",
+    help="With AGENT, only check its settings; exit with 1 if they are incomplete.",
 )
-@click.option("--mcp", is_flag=True, help="Also register the MCP server, `mesh mcp`.")
-@click.option("--remove", is_flag=True, help="Remove the settings that this command added.")
-def setup(app: App, *, agent: str, check: bool, mcp: bool, remove: bool) -> int:
+@click.option("--mcp", is_flag=True, help="With AGENT, also register the MCP server, `mesh mcp`.")
+@click.option("--remove", is_flag=True, help="With AGENT, remove the settings that were added.")
+def setup(
+    app: App,
+    *,
+    agent: str | None,
+    words: tuple[str, ...],
+    yes: bool,
+    runs: str | None,
+    **hooks: bool,
+) -> int:
     """
-    Connect a coding agent to the mesh, by adding hooks to its settings in this project.
+    Set this repository up for `mesh work`, or connect your own sessions of AGENT.
 
-    The hooks give the agent an overview of its tasks (`mesh prime`) at the start, tell it when it
-    has lost a task or an error has a known fix, and remind it of the tasks that it claimed. Claude
-    Code and Codex may also run the everyday subcommands outside their sandboxes, but none that
-    start programs. Other settings are kept.
+    It does whatever is missing: it creates a mesh, starts the node, creates and links the project,
+    and proposes .mesh/project.toml or shows the one that exists. It asks first, and commits
+    nothing. A trial run then tests the set-up command, the check and the agent's login, confined;
+    the exit code is 1 if that fails. To use another machine's mesh, run `mesh join` first.
+
+    With AGENT (claude, codex, cursor, gemini or opencode), it only adds hooks to that agent's
+    settings in this project. They give the agent an overview of its tasks (`mesh prime`) at the
+    start, tell it when it has lost a task or an error has a known fix, and remind it of the tasks
+    that it claimed. Claude Code and Codex may also run the everyday subcommands outside their
+    sandboxes, but none that start programs. Other settings are kept.
     """
+    if agent is not None and runs is None:
+        if agent not in TOOLS or words:
+            raise UsageError(
+                f"{' '.join((agent, *words))!r:.80} is not one of {', '.join(TOOLS)}",
+                hint="name one of them; for any other agent: mesh setup --agent custom -- COMMAND",
+            )
+        return _connect(app, agent, **hooks)
+    for name in filter(hooks.__getitem__, hooks):
+        raise UsageError(
+            f"--{name} is for an agent's hooks, so it needs AGENT",
+            hint=f"use: mesh setup {'|'.join(TOOLS)} --{name}",
+        )
+    from cli.setup.run import set_up  # noqa: PLC0415 - loads the worker
+
+    return set_up(app, runs, words if agent is None else (agent, *words), is_confirmed=yes)
+
+
+def _connect(app: App, agent: str, *, check: bool, mcp: bool, remove: bool) -> int:
     if check and remove:
         raise UsageError("--check and --remove cannot be combined", hint="omit one of them")
     folder = _project(Path.cwd())

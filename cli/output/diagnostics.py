@@ -8,7 +8,7 @@ show which of two nodes is at fault, it blames neither.
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
 from cli.output import reach
@@ -46,6 +46,22 @@ class Finding(NamedTuple):
     ok: bool
     found: str
     remedy: str = ""
+
+
+def as_data(findings: Iterable[Finding]) -> list[dict[str, Any]]:
+    return [
+        {"check": name, "ok": ok, "found": found, "remedy": None if ok else remedy}
+        for name, ok, found, remedy in findings
+    ]
+
+
+def as_text(findings: Iterable[Finding]) -> str:
+    lines = []
+    for name, ok, found, remedy in findings:
+        lines.append(f"{'ok ' if ok else 'BAD'}  {name:<9} {one_line(found)}")
+        if not ok:
+            lines.append(f"     {'':<9} → {remedy}")
+    return "\n".join(lines)
 
 
 def check_node(status: dict[str, Any]) -> Iterator[Finding]:

@@ -135,7 +135,7 @@ class AgentOptions:
         # A confined agent has another home, which MESH_HOME names.
         server = (program, *(() if is_confined() else home), "mcp")
         if self.agent not in PROFILES:
-            arguments = _with_absolute_script(arguments)
+            arguments = with_absolute_script(arguments)
         launch = Launch(self.model or role_model, server, arguments=tuple(arguments))
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True, "runs_agent": True}
@@ -154,7 +154,7 @@ class AgentOptions:
         return GoalWorkspace(tasks, Path.cwd())
 
 
-def _with_absolute_script(command: Sequence[str]) -> list[str]:
+def with_absolute_script(command: Sequence[str]) -> list[str]:
     """Name the agent's script by its full path, so that no checkout of a commit replaces it."""
     # Unlike `Path.is_file`, this accepts a word that is too long for a path.
     return [

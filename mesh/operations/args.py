@@ -728,6 +728,10 @@ class LinkArgs(TypedDict):
     repository: str | None
 
 
+class LinkShowArgs(TypedDict):
+    nodes: tuple[str, ...]
+
+
 class ListArgs(TypedDict):
     under: str | None
     kind: str | tuple[str, ...] | None

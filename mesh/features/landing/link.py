@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister
-from mesh.features.landing.records import require_commit
+from mesh.features.landing.records import commit_in, require_commit
 from mesh.features.tasks.eligibility import REPOSITORY
-from mesh.operations.args import LinkArgs
+from mesh.operations.args import LinkArgs, LinkShowArgs
 from mesh.operations.context import Context
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.view import WorknodeView
 
@@ -17,3 +18,9 @@ async def link(context: Context, args: LinkArgs) -> WorknodeView:
     repository = args["repository"] and require_commit(args["repository"])
     await context.submit([SetRegister(project, NS_PLAIN, REPOSITORY, repository or None)])
     return context.view(project)
+
+
+async def show(context: Context, args: LinkShowArgs) -> list[str | None]:
+    replica = context.node.replica
+    items = (read_fields(replica, resolve(replica, name)) for name in args["nodes"])
+    return [commit_in(fields.register(NS_PLAIN, REPOSITORY)) for fields in items]

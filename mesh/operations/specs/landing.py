@@ -271,6 +271,13 @@ _STEPS: Final = (
         _BRANCH,
     ),
     _read(
+        "link_show",
+        "link:show",
+        "Show the repository to which each of these items is linked.",
+        "a list with the first commit of each item's repository, or null",
+        Argument("nodes", "texts", required=True, help="The items' ids, id prefixes or paths."),
+    ),
+    _read(
         "landing_target",
         "target_state:show",
         "Show whether a target fails its check, and which landers have paused.",

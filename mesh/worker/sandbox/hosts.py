@@ -47,6 +47,10 @@ class Host:
         address = _address(self.name)
         return self.name == "localhost" or (address is not None and address.is_loopback)
 
+    def as_rule(self) -> Host:
+        """Return the rule that a user would write to allow this target."""
+        return Host(self.name) if self.port in _WEB_PORTS else self
+
     def covers(self, target: Host) -> bool:
         is_below = self.name.startswith("*.") and target.name.endswith(self.name[1:])
         ports = _WEB_PORTS if self.port is None else (self.port,)
@@ -75,7 +79,7 @@ def refusal(rules: Sequence[Host], target: Host, addresses: Sequence[str] = ()) 
     machine, or at a cloud's metadata service.
     """
     if not any(rule.covers(target) for rule in rules):
-        shown = Host(target.name) if target.port in _WEB_PORTS else target
+        shown = target.as_rule()
         return f"the sandbox refused {shown}; allow it: git config --add mesh.allowHost {shown}"
     for text in addresses:
         address = _address(text)

@@ -53,10 +53,11 @@ class Request:
 
 @define(eq=False)
 class Proxy:
-    """The proxy of one cell."""
+    """The proxy of one cell. It adds the hosts that no rule covers to *unlisted*."""
 
     relay: Relay
     rules: Sequence[Host]
+    unlisted: list[Host] = field(factory=list)
     refusals: list[str] = field(factory=list)
 
     def handle(self, client: socket.socket) -> None:
@@ -104,6 +105,9 @@ class Proxy:
     def _require_allowed(self, target: Host, addresses: Sequence[str] = ()) -> None:
         if (reason := refusal(self.rules, target, addresses)) is not None:
             self._note(reason)
+            is_new = not addresses and target.as_rule() not in self.unlisted
+            if is_new and len(self.unlisted) < REFUSALS_MAX:
+                self.unlisted.append(target.as_rule())
             raise PermissionError(reason)
 
     def _note(self, reason: str) -> None:

@@ -20,6 +20,7 @@ from mesh.worker.confinement import Cell, Confinement, Seat
 from mesh.worker.git import filters
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import node_socket
+from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.lender import Lender
 from mesh.worker.sandbox.policy import Policy
@@ -114,6 +115,8 @@ class Sandbox(Confinement, ABC):
     home: Home
     #: The user's own checkout.
     top: Path
+    #: The first hosts that its commands were refused, and that an allowance would open.
+    unlisted: list[Host] = field(factory=list, init=False)
     _watchdog: Watchdog = field(factory=Watchdog, init=False)
     _files: Path = field(init=False)
     _lender: Lender | None = field(init=False)
@@ -199,7 +202,7 @@ class Sandbox(Confinement, ABC):
             files = self.new_folder()
             resources.callback(delete_folder, files)
             relay = resources.enter_context(closing(Relay()))
-            proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None))
+            proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None), self.unlisted)
             layout = Layout.of(folder)
             layout = layout and evolve(layout, is_users=layout.top == self.top)
             room = Room(folder, layout, files, seat, git, proxy, resources)

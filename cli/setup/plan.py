@@ -1,0 +1,209 @@
+"""What `mesh setup` would do in a clone. Making the plan only fetches the target."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from textwrap import indent
+
+from attrs import define, evolve, field
+
+from cli.app import App
+from cli.client.repository import linked_project
+from cli.commands.init import host_name
+from cli.setup.project import Project, find_project
+from cli.worker.agent_options import with_absolute_script
+from mesh.core.errors import UsageError
+from mesh.storage.errors import HomeMissing
+from mesh.worker.agents.driver import AGENTS, PROFILES
+from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
+from mesh.worker.git.repository import Repository
+from mesh.worker.programs import find_program
+from mesh.worker.project import acceptance
+from mesh.worker.project.acceptance import Grant
+from mesh.worker.project.clone import CloneSettings
+from mesh.worker.project.file import PATH, Values, parse, render
+from mesh.worker.project.setting import Value
+from mesh.worker.setup.files import Files
+from mesh.worker.setup.proposal import propose, without_covered_hosts
+from mesh.worker.setup.server import Target, find_protection, find_remote, find_target
+from mesh.worker.setup.source import Source, choose_file
+
+
+@define(kw_only=True)
+class Plan:
+    """
+    The steps that are missing.
+
+    Attributes:
+        values: Those of the project file.
+        origin: Where that file is, in words; None if it is a proposal.
+        is_own_file: Whether the file is, or will be, a change in the user's checkout.
+        agent: The agent and its arguments, if they are to be recorded.
+        remote: The git remote to record, if the clone has no `origin`.
+        found: What was found out, and what a person should know.
+    """
+
+    repository: Repository
+    has_mesh: bool = False
+    is_running: bool = False
+    project: Project
+    target: Target
+    values: Values = field(factory=dict)
+    origin: str | None = None
+    is_own_file: bool = False
+    agent: tuple[str, ...] = ()
+    remote: str | None = None
+    found: list[str] = field(factory=list)
+
+    @property
+    def writes_file(self) -> bool:
+        return self.origin is None and self.is_own_file
+
+    def grants(self) -> list[Grant]:
+        return acceptance.grants(self.repository, self.values)
+
+    def steps(self) -> Iterator[str]:
+        """Yield each step in words; nothing if the clone is set up."""
+        title = self.project.title
+        if not self.has_mesh:
+            yield (
+                f"create the mesh {host_name()}. To use another machine's mesh instead, stop here; "
+                "run `mesh invite` there, and `mesh join TICKET` here"
+            )
+        if not self.is_running:
+            yield "start the node in the background, where it listens for the mesh's other members"
+        if self.project.is_new:
+            verb = "use" if self.project.id else "create"
+            yield f"{verb} the project {title}, with a review gate and judged goals"
+        if not self.project.is_linked or self.project.id != linked_project():
+            yield f"link this clone to the project {title}"
+        if self.remote:
+            yield f"land through the git remote {self.remote} (git config mesh.via)"
+        if self.agent:
+            yield f"have `mesh work` run the agent {shlex.join(self.agent)} (git config mesh.agent)"
+        text = indent(render(self.values), "    ").rstrip()
+        if self.writes_file:
+            yield f"write {PATH}, without committing it, and run its commands:\n\n{text}\n"
+        elif not acceptance.is_set_up(self.repository):
+            yield f"accept {self.origin or 'these settings'}, and run its commands:\n\n{text}\n"
+        elif grants := self.grants():
+            changes = "".join(f"    {grant}\n" for grant in grants)
+            yield f"accept these changes of {self.origin or 'the settings'}:\n\n{changes}"
+
+
+def make_plan(app: App, repository: Repository, agent: str | None, words: Sequence[str]) -> Plan:
+    """Raises UsageError for a wrong agent or project file, and Precondition for a wrong clone."""
+    repository.full_identity()
+    settings, found = CloneSettings.read(repository.top), list[str]()
+    chosen = _choose_agent(settings, agent, words, found)
+    target, source = _find_file(repository, settings)
+    plan = Plan(
+        repository=repository,
+        project=Project(repository.top.name),
+        target=target,
+        agent=chosen,
+        found=found,
+    )
+    with suppress(HomeMissing):
+        status = app.call("status")
+        plan.has_mesh, plan.is_running = True, status["running"]
+        plan.project = find_project(app, repository, status["node_id"])
+    place = "through the mesh" if target.via == VIA_MESH else f"on {target.via}"
+    found += filter(None, (f"target: {target.branch}, {place}", target.trouble, source.note))
+    if source.data is None:
+        _propose(plan, settings)
+    else:
+        plan.origin = PATH if source.is_own else f"{PATH} of {target.branch}"
+        plan.values = {"target": target.branch, **parse(source.data, plan.origin)}
+        plan.is_own_file = source.is_own
+    if target.via != (evolve(settings, project=plan.values).text("via") or DEFAULT_REMOTE):
+        plan.remote = target.via
+    return plan
+
+
+def _find_file(repository: Repository, settings: CloneSettings) -> tuple[Target, Source]:
+    """Return the target and its file. A file on the default branch may name another target."""
+
+    def fetched(values: Values | None) -> Target:
+        layered = evolve(settings, project=values)
+        via = layered.text("via") or find_remote(repository)
+        return find_target(repository, via, layered.text("target"))
+
+    target = fetched(settings.project)
+    source = choose_file(repository, target.tip)
+    if source.data is not None:
+        values = parse(source.data, PATH if source.is_own else f"{PATH} of {target.branch}")
+        named = (values.get("target", target.branch), values.get("via", target.via))
+        if named != (target.branch, target.via):
+            target = fetched(values)
+            if not source.is_own and (own := choose_file(repository, target.tip)).data:
+                source = own
+    return target, source
+
+
+def _propose(plan: Plan, settings: CloneSettings) -> None:
+    repository, target = plan.repository, plan.target
+    proposal = propose(Files.of(repository.git, target.tip))
+    plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *proposal.notes]
+    protection = find_protection(repository, target, settings)
+    if protection and protection.is_protected is None:
+        plan.found.append(
+            f"forge: {protection.site}; it is unknown whether {target.branch} is protected, since "
+            f"{protection.why_unknown}. If it is, add pull-request = true to the file"
+        )
+    elif protection:
+        state = "protected" if protection.is_protected else "not protected"
+        plan.found.append(f"forge: {protection.site}; {target.branch} is {state}")
+    if target.via == VIA_MESH:
+        plan.found.append("without a git server, every member of the mesh can read the repository")
+    values: dict[str, Value | None] = {
+        "target": target.branch,
+        "setup": " && ".join(proposal.setup),
+        "check": " && ".join(proposal.check),
+        "via": VIA_MESH if target.via == VIA_MESH else None,
+        "pull-request": protection and protection.is_protected,
+        "sandbox": True,
+        "sandbox.hosts": tuple(without_covered_hosts(proposal.hosts)),
+    }
+    # Parsing validates what has come from the repository's files.
+    plan.values = parse(render({name: value for name, value in values.items() if value}))
+    # A second copy would be in the way of `git pull`, and one from a task must not be replaced.
+    plan.is_own_file = not (plan.project.is_foreign or os.path.lexists(repository.top / PATH))
+    if plan.project.is_foreign:
+        plan.found.append(
+            f"{target.branch} has no {PATH} yet; push it from the machine that created the project"
+        )
+
+
+def _choose_agent(
+    settings: CloneSettings, agent: str | None, words: Sequence[str], found: list[str]
+) -> tuple[str, ...]:
+    """Return the agent and its arguments; nothing if the clone has them, or there is none."""
+    if agent is None:
+        installed = [] if settings.text("agent") else list(filter(shutil.which, PROFILES))
+        if installed[1:]:
+            found.append(f"installed agents: {', '.join(installed)}; choose with --agent NAME")
+        return tuple(installed[:1])
+    if agent not in AGENTS:
+        raise UsageError(f"{agent!r:.60} is not an agent", hint=f"use one of {', '.join(AGENTS)}")
+    if agent in PROFILES and words and Path(words[0]).name in PROFILES:
+        raise UsageError(
+            f"--agent {agent} already names the program",
+            hint=f"leave out {words[0]!r:.60}; what follows -- is passed to the agent",
+        )
+    if agent not in PROFILES:
+        if not words:
+            raise UsageError(
+                f"--agent {agent} needs the agent's command",
+                hint=f"add it: mesh setup --agent {agent} -- COMMAND",
+            )
+        # `mesh work` may be started in another folder.
+        words = with_absolute_script(words)
+    find_program(agent if agent in PROFILES else words[0])
+    is_recorded = (agent, tuple(words)) == (settings.text("agent"), settings.agent_words)
+    return () if is_recorded else (agent, *words)

@@ -1,0 +1,279 @@
+"""`mesh setup` in a repository, and the trial run of `mesh doctor`, as real processes."""
+
+from __future__ import annotations
+
+import json
+import os
+import pty
+import subprocess
+import sys
+
+import pytest
+
+from mesh.worker.git.repository import Repository
+from mesh.worker.project.acceptance import Accepted
+from mesh.worker.project.file import PATH, parse
+from tests.cli.machine import LOOPBACK_ONLY, ROOT
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
+from tests.mesh.worker.sandbox.site import opened_site
+from tests.released.mixed import converge
+
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
+
+#: It approves every review, and otherwise creates the file that its task names.
+AGENT = (
+    'grep -q "^You are reviewing" && echo "APPROVE: ok" || { touch $MESH_TASK_TITLE; echo DONE:; }'
+)
+CUSTOM = ("--agent", "custom", "--", "sh", "-c", AGENT)
+MAKEFILE = r"printf 'test:\n\ttouch output\n\ttest ! -e bad\n' > Makefile"
+PUSH = "git add .; git commit -qm change; git push -q"
+
+
+@pytest.fixture(autouse=True)
+def _isolated(monkeypatch, tmp_path):
+    monkeypatch.setattr("tests.cli.machine.RUN_S_MAX", 240)
+    for name, value in {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}.items():
+        monkeypatch.setenv(name, value)
+
+
+@pytest.fixture
+def shop(tmp_path):
+    """A clone on a machine that has turned the sandbox off."""
+    folder = clone(make_origin(tmp_path), "shop")
+    sh(folder, f"git config mesh.sandbox false; {MAKEFILE}; {PUSH}")
+    return folder
+
+
+def set_up(machine, folder, *arguments):
+    """Return the exit code and the data or error of `mesh setup --yes`."""
+    arguments = ("--json", "setup", "--yes", *(arguments or CUSTOM))
+    run = machine.run(*arguments, cwd=folder, MESH_PROFILE="development")
+    document = json.loads(run.stdout)
+    return run.returncode, document.get("data") or document["error"]
+
+
+def work(machine, folder):
+    run = machine.run("work", "--until-empty", cwd=folder)
+    assert run.returncode == 0, run
+
+
+def failures(findings):
+    return {finding["check"]: finding["remedy"] for finding in findings if not finding["ok"]}
+
+
+def accepted(folder):
+    return Accepted.read(Repository.open(folder).common).values
+
+
+def at_terminal(machine, folder, answers, *arguments):
+    ours, theirs = pty.openpty()
+    try:
+        os.write(ours, "".join(f"{answer}\n" for answer in answers).encode())
+        return subprocess.run(
+            [sys.executable, "-m", "cli", "--home", machine.home, "setup", *arguments],
+            stdin=theirs,
+            cwd=folder,
+            env={**os.environ, "PYTHONPATH": str(ROOT), "MESH_PROFILE": "development"},
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=400,
+        )
+    finally:
+        os.close(ours)
+        os.close(theirs)
+
+
+def test_it_does_all_that_is_missing_once_and_commits_nothing(machine, shop):
+    first, head = machine("first"), sh(shop, "git rev-parse HEAD")
+    code, data = set_up(first, shop)
+    assert (code, data["changed"], bool(data["recovery_code"])) == (0, True, True)
+    values = {"target": "main", "check": "make test", "sandbox": True}
+    assert parse((shop / PATH).read_bytes()) == accepted(shop) == values
+    assert sh(shop, "git rev-parse HEAD; git status --short") == f"{head}\n?? .mesh/"
+    assert sh(shop, "git check-ignore output") == "output"
+    assert first.ok("link", cwd=shop)["id"] == data["project"]
+    assert [gate["name"] for gate in first.ok("gate", "list")["gates"]] == ["review"]
+    assert first.ok("breakdown", "judge", "--on", "/shop")["required"]
+
+    first.ok("gate", "remove", "review", "--on", "/shop")
+    again = first.ok("setup", cwd=shop)
+    assert (again["changed"], again["project"]) == (False, data["project"])
+    assert first.ok("gate", "list")["gates"] == []
+
+
+@pytest.mark.full
+def test_without_agreement_nothing_changes(machine, shop):
+    first = machine("first")
+    unasked = first.run("setup", *CUSTOM, cwd=shop)
+    declined = at_terminal(first, shop, ["n"], *CUSTOM)
+    assert (unasked.returncode, declined.returncode) == (2, 1)
+    assert all(text in declined.stderr for text in ("mesh join", 'check = "make test"'))
+    assert not (first.home.exists() or (shop / ".mesh").exists())
+    assert "agent" not in sh(shop, "git config --local --list")
+
+
+@pytest.mark.full
+@pytest.mark.netns
+def test_a_second_machine_needs_three_commands(machine, tmp_path):
+    with opened_site(tmp_path) as site:
+        first, second = site.machine, machine("second")
+        site.resources.callback(first.end)
+        site.resources.callback(second.end)
+        second.is_forked = False
+        site.sh(f"{MAKEFILE}; {PUSH}")
+        assert set_up(first, site.clone)[0] == 0
+        site.sh(PUSH)
+        ticket = first.run("invite").stdout.strip()
+        good, bad = (
+            first.ok("create", title, "--set", "max_retries=0", cwd=site.clone)["id"]
+            for title in ("good", "bad")
+        )
+        folder = clone(site.origin, "another-name")
+
+        second.ok("join", ticket, *LOOPBACK_ONLY)
+        assert set_up(second, folder)[0] == 0
+        work(second, folder)
+
+        # Only the founder may approve.
+        converge(second, first)
+        work(first, site.clone)
+        assert landed_titles(site.origin) == ["good"]
+        assert [first.ok("show", task)["stage"] for task in (good, bad)] == ["done", "failed"]
+        assert len(first.ok("list", "--kind", "project")) == 1
+        assert sh(folder, "git status --short") == ""
+
+
+@pytest.mark.full
+def test_a_script_accepts_hosts_but_no_files_or_variables(running, shop):
+    (shop / ".mesh").mkdir()
+    text = 'check = "true"\ncopy = [".env"]\n[sandbox]\nhosts = ["a.example"]\nenv = ["KEY"]\n'
+    (shop / PATH).write_text(text)
+    sh(shop, PUSH)
+    assert set_up(running, shop)[0] == 0
+    assert accepted(shop).keys() == {"target", "check", "sandbox", "sandbox.hosts"}
+    asked = at_terminal(running, shop, ["y"])
+    assert (asked.returncode, 'sandbox.env = ["KEY"]' in asked.stderr) == (0, True), asked
+    assert set_up(running, shop)[1]["changed"] is False
+    assert accepted(shop)["copy"] == (".env",)
+    assert (shop / PATH).read_text() == text
+
+
+@pytest.mark.full
+def test_a_task_cannot_have_its_own_file_accepted(running, shop):
+    assert set_up(running, shop)[0] == 0
+    sh(shop, f"""{PUSH}; git switch -qc mesh/abcd1234-x; echo 'check = "true"' > {PATH}""")
+    sh(shop, "git commit -qam weaker; git switch -q --detach")
+    assert set_up(running, shop)[1]["settings"]["check"] == "make test"
+    sh(shop, "git worktree add -q .worktrees/abcd1234 mesh/abcd1234-x")
+    assert set_up(running, shop / ".worktrees/abcd1234")[0] == 6
+    assert accepted(shop)["check"] == "make test"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("lines", "name", "remedy"),
+    [
+        ('setup = "no-such-tool"\ncheck = "true"', "setup", "install"),
+        ('check = "test -e uncommitted"', "check", "push a fix"),
+        ('check = "sleep 600"\ncheck-timeout = 1', "check", "check-timeout"),
+        ('target = "main"', "check", "add check"),
+    ],
+)
+def test_a_failure_has_its_remedy_and_doctor_repeats_it(running, shop, lines, name, remedy):
+    sh(shop, "mkdir .mesh; touch uncommitted")
+    (shop / PATH).write_text(lines)
+    code, data = set_up(running, shop)
+    assert (code, list(failures(data["trial"]))) == (1, [name])
+    assert remedy in failures(data["trial"])[name]
+    again = running.run("--json", "doctor", cwd=shop)
+    assert (again.returncode, list(failures(json.loads(again.stdout)["data"]))) == (1, [name])
+    assert name not in {finding["check"] for finding in running.ok("doctor", cwd=shop.parent)}
+
+
+@pytest.mark.full
+def test_the_trial_run_works_beside_a_lander(running, shop):
+    with Repository.open(shop).lock("landing"):
+        assert set_up(running, shop)[0] == 0
+    assert len(sh(shop, "git worktree list").splitlines()) == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("script", "code"),
+    [
+        (f"mkdir .mesh; echo 'chek = 1' > {PATH}", 2),
+        ("git remote rename origin a; git remote add b ../none; git branch --unset-upstream", 5),
+        ("git init -q --bare ../empty; git remote set-url origin ../empty", 5),
+        ("git rev-parse HEAD > .git/shallow", 5),
+        ("rm -rf .git", 5),
+    ],
+)
+def test_a_mistake_is_reported_before_anything_changes(machine, shop, script, code):
+    sh(shop, script)
+    first = machine("first")
+    found, error = set_up(first, shop)
+    assert (found, bool(error["hint"]), first.home.exists()) == (code, True, False), error
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [("--check",), ("vim",), ("--agent", "vim"), ("--agent", "custom"), ("--", "a", "b")],
+)
+def test_wrong_arguments_are_usage_errors(machine, shop, arguments):
+    assert machine("first").run("setup", *arguments, cwd=shop).returncode == 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "script",
+    [
+        "git remote rename origin upstream; git switch -qc feature",
+        "git remote remove origin",
+    ],
+)
+def test_a_clone_without_origin_lands(running, shop, script):
+    sh(shop, script)
+    code, data = set_up(running, shop)
+    assert (code, data["settings"]["target"]) == (0, "main")
+    task = running.ok("create", "good", cwd=shop)["id"]
+    work(running, shop)
+    assert running.ok("show", task)["stage"] == "done"
+
+
+@pytest.mark.full
+def test_each_repository_has_one_project(running, shop, tmp_path):
+    earlier = running.ok("create", "Shop", "--kind", "project")["id"]
+    running.ok("create", "Old", "--under", earlier)
+    assert set_up(running, shop)[1]["project"] == earlier
+    assert running.ok("gate", "list")["gates"] == []
+    sh(tmp_path, "git init -q -b main other/shop; cd other/shop; git config mesh.sandbox false")
+    sh(tmp_path / "other/shop", f"{MAKEFILE}; git add .; git commit -qm other")
+    assert set_up(running, tmp_path / "other/shop")[1]["project"] != earlier
+    assert running.ok("show", "/Shop")["id"] == earlier
+
+
+@pytest.mark.full
+@pytest.mark.netns
+def test_a_person_can_allow_a_refused_host_and_a_script_cannot(tmp_path):
+    with opened_site(tmp_path) as site:
+        site.start_node()
+        server = site.serve(site.clone)
+        fetch = f"from urllib.request import urlopen; urlopen('http://{server.host}/shared')"
+        (site.clone / "Makefile").write_text(f'test:\n\tpython3 -c "{fetch}"\n')
+        site.sh(PUSH)
+        code, data = set_up(site.machine, site.clone)
+        assert (code, server.requests) == (1, [])
+        assert server.host in failures(data["trial"])["check"]
+        asked = at_terminal(site.machine, site.clone, ["y"])
+        assert (asked.returncode, server.requests) == (0, ["/shared"]), asked
+        assert parse((site.clone / PATH).read_bytes())["sandbox.hosts"] == (server.host,)
+
+
+@pytest.mark.full
+def test_a_sandbox_that_cannot_start_runs_nothing(running, shop, tmp_path):
+    sh(shop, f"git config mesh.wrap false; printf 'test:\\n\\ttouch {tmp_path}/ran' > Makefile")
+    sh(shop, PUSH)
+    code, data = set_up(running, shop)
+    assert (code, list(failures(data["trial"]))) == (1, ["sandbox"])
+    assert not (tmp_path / "ran").exists()
