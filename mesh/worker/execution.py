@@ -1,8 +1,8 @@
 """
 Executing one attempt: the I/O around the state machine in `mesh.worker.attempt`.
 
-The calling thread reads the command's output and never waits for the node. Helper threads watch the
-claim, report progress and make checkpoints.
+The calling thread reads the command's output, and meanwhile calls the node only to fetch a message
+that interrupts it. Helper threads watch the claim, report progress and make checkpoints.
 """
 
 from __future__ import annotations
@@ -315,7 +315,7 @@ class Execution:
         try:
             watchdog.guard(session, process.leader)
             while not process.wait() and not self._should_terminate():
-                if self._steering.is_urgent and self._attempt.claim is ClaimState.HELD:
+                if self._attempt.claim is ClaimState.HELD and self._steering.is_urgent():
                     self._was_interrupted = True
                     break
                 on_output("stdout", "")

@@ -51,7 +51,9 @@ class Steering:
     #: What the node has said last. None before `begin`, and with a node of an earlier release.
     _latest: Instructions | None = None
     _seen: set[str] = field(factory=set)
-    _has_begun: bool = False
+    #: The keys of the `--now` messages of which the node has sent word, and those looked up since.
+    _urgent: frozenset[str] = frozenset()
+    _looked_up: frozenset[str] = frozenset()
 
     def begin(self, *, is_in_prompt: bool = True) -> Assignment:
         """Return the assignment with the task's present text, for a prompt that is made next."""
@@ -63,7 +65,7 @@ class Steering:
             return self.assignment
         if is_in_prompt:
             self._seen.update(one["key"] for one in latest["corrections"])
-        self._latest, self._has_begun = latest, True
+        self._latest = latest
         task: Mapping[str, Any] = self.assignment.task
         texts = latest["fields"]
         kept = {name: value for name, value in task["fields"].items() if name not in texts}
@@ -73,18 +75,18 @@ class Steering:
 
     def notice(self, status: Mapping[str, Any]) -> None:
         """Take in the node's word on the claim. This is called in the thread that watches it."""
-        if self.turns_left and not self._seen.issuperset(status.get("urgent", ())):
-            self._refresh()
+        self._urgent = frozenset(status.get("urgent", ()))
 
-    @property
     def is_urgent(self) -> bool:
-        """Whether the agent's turn is to be interrupted."""
+        """Return whether to interrupt the agent's turn. Only a new `--now` costs a call."""
+        if self._urgent - self._looked_up - self._seen:
+            self._refresh()
         return any(one["is_now"] for one in self._news())
 
     def has_news(self) -> bool:
         """Return whether the agent is due another turn. An unreachable node has no news."""
         # A message for which the turn was interrupted is due even if it has since been archived.
-        if self._has_begun and self.turns_left and not self.is_urgent:
+        if not self.is_urgent():
             self._refresh()
         return bool(self._news())
 
@@ -99,7 +101,7 @@ class Steering:
 
     def record(self) -> None:
         """Tell the mesh what the agent is given. The attempt's last record makes up for a loss."""
-        if self._has_begun:
+        if self._latest is not None:
             call = self._record(self.turns_left)
             with suppress(MeshError):
                 client = self.assignment.client
@@ -112,10 +114,10 @@ class Steering:
         A correction may have come while the work was saved and checked. The task is then released
         without using an attempt, and its next run continues from the commit.
         """
-        if not self._has_begun or report.outcome is not Outcome.DONE:
+        if self._latest is None or report.outcome is not Outcome.DONE:
             return report
-        commit, latest = report.done_arguments.get("commit"), self._latest
-        if is_held and commit and latest and not latest["is_exclusive"] and self.has_news():
+        commit = report.done_arguments.get("commit")
+        if is_held and commit and not self._latest["is_exclusive"] and self.has_news():
             summary = note_call(self.assignment, "summary", report.text or "finished")
             reason = "a person has corrected it, so it runs again"
             records = (*report.records, summary)
@@ -126,14 +128,18 @@ class Steering:
         return {"node": self.assignment.task["id"], "trust": list(self.assignment.trust) or None}
 
     def _refresh(self) -> None:
+        if self._latest is None or not self.turns_left:
+            return
+        urgent = self._urgent
         with suppress(MeshError):
             self._latest = self.assignment.client.call_once(
                 "worker_instructions", self._question(), timeout_s=_CALL_S_MAX
             )
+            self._looked_up = urgent
 
     def _news(self) -> list[NewCorrection]:
         latest = self._latest
-        if latest is None or not (self._has_begun and self.turns_left):
+        if latest is None or not self.turns_left:
             return []
         return [one for one in latest["corrections"] if one["key"] not in self._seen]
 

@@ -11,7 +11,6 @@ from string import Template
 
 import psutil
 import pytest
-import trio
 from attrs import evolve, frozen
 
 from mesh.core.workers import job_session
@@ -66,7 +65,7 @@ class InProcess(Connection):
 
     def _send(self, operation, arguments, timeout_s, on_item=None, until=None):
         async def emit(item):
-            await trio.to_thread.run_sync(on_item, item)
+            on_item(item)
 
         context = evolve(self.nodes.members.anna.context, emit=emit, has_listener=bool(on_item))
         sent = self.request_arguments(operation, arguments)
