@@ -198,6 +198,7 @@ class Judge:
         for task, view in self.shown.items():
             self._audit_task(night.tasks[task], view, landings[task], files, lines)
             night.reviews.audit(night.tasks[task], view, files)
+            night.other_checks.audit(view)
         self._require(
             not any(name.startswith(BREAKS_CHECK) for name in files),
             "the target passes in the end",

@@ -29,6 +29,7 @@ from tests.nights.forge import Forge
 from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
 from tests.nights.nodes import Network
+from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
 from tests.nights.reviews import Reviews
@@ -97,6 +98,7 @@ class Night:
         self.goal = Goal(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.reviews = Reviews(self)
+        self.other_checks = OtherChecks(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -130,7 +132,8 @@ class Night:
             for machine in self.machines:
                 nursery.start_soon(self._keep_running, machine, self.options.work())
             if self.options.has_lander:
-                nursery.start_soon(self._keep_running, self.machines[0], self.options.land())
+                arguments = self.other_checks.lander(self.options.land())
+                nursery.start_soon(self._keep_running, self.machines[0], arguments)
             if self.reviews.is_drawn:
                 nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
             for fault in self.faults:

@@ -83,3 +83,12 @@ def test_a_judge_on_a_stale_checkout_is_noticed(tmp_path, monkeypatch):
     night.goal.is_drawn, night.goal.is_judged, night.goal.flaws = True, True, set()
     with pytest.raises(Violation, match="a met goal has a verdict on the work that landed"):
         night.run()
+
+
+@pytest.mark.full
+def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.reporting.outcomes.differences", lambda *_, **__: [])
+    night = Night(0, tmp_path, [], route="mesh", has_lander=True, merge=False)
+    night.other_checks.is_drawn = True
+    with pytest.raises(Violation, match="only a landing under another check is flagged"):
+        night.run()
