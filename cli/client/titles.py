@@ -49,6 +49,9 @@ def with_ids(
         raise error
     matches = app.call("search", {"text": text, "limit": _NEAREST})
     exact = [match for match in matches if searchable(match["title"] or "") == searchable(text)]
+    if not exact and any(map(str.isdigit, text)):
+        # Plans number their tasks in the title: `T012 Create the model`.
+        exact = [m for m in matches if (m["title"] or "").partition(" ")[0].strip("*:.") == text]
     if len(exact) == 1 and sys.stdin.isatty():
         return {
             **args,

@@ -26,6 +26,11 @@ _SYNONYMS: Final = (
     frozenset({"blocked", "stuck", "on_hold", "waiting", "paused"}),
     frozenset({"failed", "failure", "error"}),
 )
+#: The statuses by which other trackers put off a task together with its subtasks.
+_DEFERRED: Final = frozenset(
+    {"deferred", "on_hold", "paused", "postponed", "parked", "shelved", "snoozed", "icebox"}
+    | {"later", "someday", "someday_maybe", "zurückgestellt", "verschoben", "pausiert", "später"}
+)
 #: The words for each priority, from 0 on. `P1` and `1` are understood, too.
 _PRIORITIES: Final = (
     frozenset({"critical", "urgent", "highest", "blocker"}),
@@ -73,6 +78,11 @@ def choice_of(text: str, choices: Iterable[str]) -> str | None:
     synonyms = next((words for words in _SYNONYMS if word in words), frozenset())
     matches = [known[other] for other in known if other in synonyms]
     return matches[0] if len(matches) == 1 else None
+
+
+def is_deferred(status: str) -> bool:
+    """Whether another tracker's *status* means that the work is put off. Symbols are ignored."""
+    return as_choice("".join(c if c.isalnum() else " " for c in composed(status))) in _DEFERRED
 
 
 def priority_of(text: str) -> int | None:

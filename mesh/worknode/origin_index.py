@@ -144,6 +144,14 @@ class OriginIndex(MutableMapping[WorknodeId, Origin]):
             columns = self._decoded[page] = page.columns(self._pages)
         return columns
 
+    def parents(self) -> set[WorknodeId]:
+        """Return every item in which another was created. This reads nothing from disk."""
+        found = {parent for page in self._full for parent in page.parents}
+        rest = self.newest(len(self) - len(self._full) * PAGE_ORIGINS)
+        for known in set(map(self._known.__getitem__, rest)):
+            found.update(known.parents if isinstance(known, OriginPage) else (known.parent,))
+        return found
+
     def newest(self, count: int) -> list[WorknodeId]:
         """Return the ids of the *count* items most recently added to the index, oldest first."""
         return [*islice(reversed(self._known), count)][::-1]

@@ -1,9 +1,9 @@
 """
-Name resolution: from an id, a unique id prefix or a path to an item.
+Name resolution: from an id, a unique id prefix, a path or a tracker's id to an item.
 
 Ids take precedence: a text that is the prefix of an existing id means that item. A path starts
 at the root (`/acme/engineering/x`, with or without the mesh's name), and its components are titles
-as `mesh.worknode.names.safe_name` writes them.
+as `mesh.worknode.names.safe_name` writes them. An imported item also has its id in the source.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
-from capability.ids import TRASH, WorknodeId
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
+from capability.ops import NS_PLAIN
 from mesh.core.errors import NotFound, UsageError
+from mesh.worknode.compose import shared_key
 from mesh.worknode.fuzzy_match import composed, searchable
 from mesh.worknode.names import (
     index_of,
@@ -25,7 +27,7 @@ from mesh.worknode.names import (
     short_id,
     title_of,
 )
-from mesh.worknode.reading import Readable
+from mesh.worknode.reading import Readable, register
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME
 from mesh.worknode.unfinished import sibling_key
@@ -40,6 +42,8 @@ CANDIDATES_MAX: Final = 5
 SIBLINGS_READ_MAX: Final = 256
 
 _PREFIX: Final = re.compile(rf"[a-z2-7]{{{PREFIX_CHARACTERS_MIN},26}}", re.IGNORECASE | re.ASCII)
+#: Such as `shop-7kq2m.1`, `WEB-12` or `#12`.
+_SOURCE_ID: Final = re.compile(r"(?=.*[\d-])[\w#./-]{1,200}")
 _HINT: Final = (
     "use an id, its first 4 or more characters, or a path of names; `mesh list` shows the items"
 )
@@ -47,7 +51,7 @@ _HINT: Final = (
 
 def resolve(replica: Readable, text: str) -> WorknodeId:
     """
-    Return the id of the item that *text* names by id, id prefix or path.
+    Return the id of the item that *text* names by id, id prefix, path or imported id.
 
     `.` and `/` are the root. Cost: O(log n) for ids, and at most O(siblings) per path component.
 
@@ -66,6 +70,8 @@ def resolve(replica: Readable, text: str) -> WorknodeId:
         parts = [part for part in text.split("/") if part]
         # Try the exact spelling first, since two names may differ only in case.
         matches = _by_path(replica, parts, composed) or _by_path(replica, parts, searchable)
+    if not matches and _SOURCE_ID.fullmatch(text):
+        matches = _by_source_id(replica, text)
     if not matches:
         raise NotFound(f"no item matches {text!r:.200}", hint=_HINT)
     return _single_match(replica, text, matches)
@@ -76,6 +82,20 @@ def by_prefix(store: Store, text: str) -> list[WorknodeId]:
     if not _PREFIX.fullmatch(text):
         return []
     return [node for node in prefixed(store, text) if store.exists(node)]
+
+
+def _by_source_id(replica: Readable, text: str) -> list[WorknodeId]:
+    """Return the imported items whose id in the source is *text*. Cost: O(items with children)."""
+    # An import creates each item in its folder, with that id as the key.
+    store, bare = replica.store, text.removeprefix("#")
+    spellings = {bare, bare.casefold(), *((f"#{bare}", f"master {bare}") * bare[:1].isdecimal())}
+    keys, parents = list(map(shared_key, filter(None, spellings))), store.origins.parents()
+    candidates = (worknode_id(parent, CLASS_SHARED, key) for parent in parents for key in keys)
+    return sorted(
+        item
+        for item in filter(store.exists, candidates)
+        if register(replica, item, NS_PLAIN, "source_id") is not None
+    )
 
 
 def _by_path(replica: Readable, parts: list[str], normalize: Normalizer) -> list[WorknodeId]:

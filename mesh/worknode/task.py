@@ -26,6 +26,7 @@ from mesh.core.errors import UsageError
 from mesh.worknode.cancellation import CANCELLED, standing_cancellation
 from mesh.worknode.delivery import QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
+from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import gate_cells
 from mesh.worknode.goals import MARKER_KIND, is_goal
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
@@ -68,8 +69,6 @@ SETTLED: Final = frozenset(
         "disabled",
     ]
 )
-#: The statuses of other trackers that put off a task together with its subtasks.
-_DEFERRED: Final = frozenset({"deferred", "on hold", "on_hold", "paused", "zurückgestellt"})
 #: Shared empty sets, since nearly all rows have them.
 _NO_NODES: Final[frozenset[WorknodeId]] = frozenset()
 _NO_TEXTS: Final[frozenset[str]] = frozenset()
@@ -198,7 +197,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
         is_paused=is_paused,
-        is_shelved=state == "blocked" and _is_deferred_at_source(cells),
+        is_shelved=state == "blocked" and is_deferred(str(_register(cells, "source_status"))),
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
@@ -238,10 +237,6 @@ def is_proposed(record: Worknode) -> bool:
     stored = _register(record.cells, PAUSE)
     pause = None if stored is None else to_json(stored)
     return isinstance(pause, dict) and pause.get(FOLLOW_UP) is True
-
-
-def _is_deferred_at_source(cells: dict[CellKey, Cell]) -> bool:
-    return str(_register(cells, "source_status")).strip().casefold() in _DEFERRED
 
 
 def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:

@@ -273,6 +273,9 @@ class ImportPlan:
             value, ns = self._typed_value(issue, name), self._namespace(issue, name)
             is_stored = encode(reader.register(ns, name)) == encode(value)
             has_changed = before.get(name) != current.registers.get(name)
+            if name == "status" and value == "blocked" and reader.register(ns, name) != "pending":
+                # An earlier version read the same word as pending, and work has begun since.
+                has_changed &= before.get("source_status") != current.registers.get("source_status")
             if (has_changed and not is_stored) or (is_stored and name in state):
                 writes.append(self._set(issue, ns, name, value))
         return writes

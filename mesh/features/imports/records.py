@@ -20,7 +20,7 @@ from mesh.core.errors import UsageError
 from mesh.core.limits import TEXT_BYTES_MAX
 from mesh.features.imports.documents import Document, read_documents
 from mesh.worknode.compose import TITLE_BYTES_MAX
-from mesh.worknode.fuzzy_match import choice_of, priority_of
+from mesh.worknode.fuzzy_match import choice_of, is_deferred, priority_of
 from mesh.worknode.text import from_json, instant_value, parse_nanoseconds
 
 #: Issues per file; further ones are reported and left out.
@@ -54,6 +54,7 @@ _INSTANTS: Final = {
     "updated_at": "updated_at",
     "closed_at": "closed_at",
     "due_at": "due",
+    "defer_until": "not_before",
 }
 _READ: Final = frozenset(
     {"id", "title", "priority", "estimated_minutes", "assignee", "labels", "dependencies"}
@@ -264,6 +265,8 @@ def split_text(name: str, text: str, warnings: list[str]) -> dict[str, Value]:
 def _status(source_status: Value) -> str:
     if not isinstance(source_status, str):
         return "pending"
+    if is_deferred(source_status):
+        return "blocked"
     known = choice_of(source_status, STATUSES)
     return STATUSES[known] if known else "pending"
 

@@ -27,6 +27,7 @@ from mesh.features.imports.claude_flow.values import (
     unpacked,
 )
 from mesh.features.imports.items import LEGACY, Item
+from mesh.worknode.fuzzy_match import is_deferred
 
 COUNTED: Final = ("swarms", "tasks", "agents", "decisions", "notes", "comments", "raw")
 _HOLDERS: Final = (
@@ -299,7 +300,7 @@ class Mapping:
             (type_, self._task(task.store, task.swarm, target) or target)
             for type_, target in (*links, *item.links)
         ]
-        status = STATUSES.get(task.status, "pending")
+        status = STATUSES.get(task.status, "blocked" if is_deferred(task.status) else "pending")
         live = [
             agent
             for agent in dict.fromkeys(task.holders)

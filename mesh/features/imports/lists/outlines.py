@@ -1,9 +1,9 @@
 """
-Markdown lists: checkboxes, bullets and headings, including spec-kit's `tasks.md`.
+Markdown lists: checkboxes, bullets and headings, including the `tasks.md` of spec-kit and Kiro.
 
 If any bullet has a checkbox, only those are tasks; otherwise every bullet is. Headings and other
 bullets with tasks below them become folders. All remaining text goes to the description of the
-enclosing item, or to a document if there is none.
+enclosing item, or to a document if there is none, with a warning if it looks like a task.
 
 The parser is more lenient than CommonMark about bullets and indentation, as handwritten lists need.
 """
@@ -18,19 +18,28 @@ from typing import Final
 from crdt.classes import define, field
 from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
+from mesh.features.imports.lists import checkboxes
+from mesh.features.imports.lists.checkboxes import Box, split_box
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_rows import read_table
 from mesh.features.imports.lists.texts import clean
+from mesh.features.imports.lists.vocabulary import role_of
 from mesh.features.imports.records import Remark
+from mesh.worknode.fuzzy_match import is_deferred
 
-_BULLET: Final = re.compile(r"(\s*)(?:[-*+•]|\d{1,6}[.)])\s+(?:\[(.?)\](?:\s+|$))?(.*)")
+_BULLET: Final = re.compile(r"(\s*)(?:[-*+•]|\d{1,6}[.)])\s+(.*)")
+#: What may precede an open or ticked box instead of a bullet: `-[ ]`, `1.2 [ ]`, or nothing.
+_LOOSE: Final = re.compile(r"(\s*)(?:[-+•]\s*|\*(?!\*)\s*)?(?:\d[\d.]{0,12}\)?\s*)?(.*)")
+_TASK_LIKE: Final = re.compile(
+    r"(?:^|[-*+>|])\s{0,8}\[[ xX~>/-]\](?![(\[:])\W{0,8}\w"
+    r"|^[\s#*+-]*(?:Task \d|T\d{3}\b(?![,:)])|TODO\b)"
+)
 _HEADING: Final = re.compile(r"\s{0,3}(#{1,6})\s+(.*)")
 _FENCE: Final = re.compile(r"\s*(`{3,}(?!.*`)|~{3,})")
 _FRONT_MATTER: Final = re.compile(r"---\n\w[\w-]*:.*?\n---$", re.DOTALL | re.MULTILINE)
 _RULE: Final = re.compile(r"\s*([-*_=]\s*){3,}")
 _ESCAPED: Final = re.compile(r"\\([!-/:-@\[-`{-~])")
 _STRUCK: Final = re.compile(r"~~(.+)~~")
-_BOXES: Final = {"x": "completed", "✓": "completed", "✔": "completed", "-": "cancelled"}
 #: spec-kit: `T012 [P] [US1] Create the model (depends on T010, T003-T005)`.
 _SPEC_KIT_TASK: Final = re.compile(r"\**(T\d{3,}[a-z]?)\b[*:]*((?:\s*\[[\w-]{1,12}\](?!\())*)")
 _SPEC_KIT_NEEDS: Final = re.compile(r"\bdepends(?: on|:)((?:[\s,:&+\u2013-]|and|T\d+[a-z]?)+)")
@@ -44,7 +53,7 @@ class _Block:
     title: str
     line: int
     depth: int
-    box: str | None
+    box: Box | None
     parent: _Block | None
     item: Item | None = None
     text: list[str] = field(factory=list)
@@ -60,7 +69,7 @@ def read_outline(text: str) -> ParsedList:
     parsed = ParsedList()
     lines = list(_lines(text, parsed))
     blocks = [block for _, block, is_start in lines if block is not None and is_start]
-    bullets = [block for block in blocks if block.depth >= 0]
+    bullets = [block for block in blocks if block.depth >= 0 or block.box is not None]
     if not bullets:
         try:
             return read_table(text)
@@ -69,13 +78,15 @@ def read_outline(text: str) -> ParsedList:
                 f"no task list was found in this text: {error}",
                 hint="a task is a line such as `- [ ] Title`, or a row below a header with `title`",
             ) from None
+    is_by_kiro = checkboxes.is_kiro(text)
     for task in [block for block in bullets if block.box is not None] or bullets:
-        task.item = _task(task)
+        task.item = _task(task, is_by_kiro=is_by_kiro)
     for task in bullets:
         ancestor = task.parent if task.item else None
         while ancestor is not None and ancestor.item is None:
             ancestor.item = Item("", ancestor.title, "folder", line=ancestor.line)
             ancestor = ancestor.parent
+    parsed.warnings += _left_as_text(lines)
     notes = _distribute_text(lines)
     for block in blocks:
         if block.item is not None:
@@ -89,17 +100,44 @@ def read_outline(text: str) -> ParsedList:
     return parsed
 
 
-def _task(block: _Block) -> Item:
-    struck, box = _STRUCK.fullmatch(block.title), (block.box or "").strip()
+def _task(block: _Block, *, is_by_kiro: bool) -> Item:
+    struck = _STRUCK.fullmatch(block.title)
     item = Item("", struck[1] if struck else block.title, line=block.line)
-    item.fields["status"] = _BOXES.get(box.lower()) or ("cancelled" if struck else "pending")
-    if box and box.lower() not in _BOXES:
-        item.fields["source_status"] = f"[{box}]"
+    item.fields["status"] = "cancelled" if struck else "pending"
+    if block.box is not None:
+        checkboxes.set_state(item, block.box, is_by_kiro=is_by_kiro)
+    above: _Block | None = block
+    while above is not None and item.fields["status"] == "pending":
+        if is_deferred(above.title) or checkboxes.says_deferred(above.title):
+            checkboxes.defer(item)
+            item.warnings.append(f"deferred, as line {above.line} says; `mesh reopen` starts it")
+        # A deferred task holds back its own subtasks.
+        above = above.parent if above.parent and above.parent.item is None else None
     if numbered := _SPEC_KIT_TASK.match(item.title):
         item.fields["external_ref"] = numbered[1]
         for marker in re.findall(r"[\w-]+", numbered[2]):
             item.label("parallel" if marker == "P" else marker)
     return item
+
+
+def _left_as_text(lines: list[tuple[str, _Block | None, bool]]) -> Iterator[Remark]:
+    """Name the lines that look like tasks, or stand in a list of them, but become none."""
+    tasks = (block for _, block, _ in lines if block and block.item and block.box)
+    lists = {(id(task.parent), task.depth) for task in tasks if task.depth >= 0}
+    for number, (line, block, is_start) in enumerate(lines, 1):
+        if is_start and block is not None and block.item is not None:
+            continue
+        # Below a task, plain bullets are its details.
+        is_listed = (
+            is_start
+            and block is not None
+            and (id(block.parent), block.depth) in lists
+            and not (block.parent and block.parent.box)
+        )
+        cells = line.split("|") if line.startswith("|") else []
+        is_table = {"title", "status"} <= {role_of(cell.strip()) for cell in cells}
+        if is_listed or is_table or _TASK_LIKE.search(line):
+            yield Remark(number, f"kept as text, not as a task: {line.strip()!r:.200}")
 
 
 def _link_spec_kit_tasks(items: list[Item]) -> None:
@@ -168,13 +206,21 @@ def _lines(text: str, parsed: ParsedList) -> Iterator[tuple[str, _Block | None, 
 
 def _block(line: str, number: int) -> _Block | None:
     if heading := _HEADING.fullmatch(line):
-        depth, box, title = len(heading[1]) - 7, None, re.sub(r"\s#+$", "", heading[2])
+        depth, title = len(heading[1]) - 7, re.sub(r"\s#+$", "", heading[2])
+        box, title = _plain_box(title) or (None, title)
+    elif (loose := _LOOSE.fullmatch(line)) and (boxed := _plain_box(loose[2])):
+        depth, (box, title) = len(loose[1]), boxed
     elif not _RULE.fullmatch(line) and (bullet := _BULLET.fullmatch(line)):
-        depth, box, title = len(bullet[1]), bullet[2], bullet[3]
+        depth, (box, title) = len(bullet[1]), split_box(bullet[2])
     else:
         return None
     title = clean(_ESCAPED.sub(r"\1", title))
     return _Block(title, number, depth, box, None) if title else None
+
+
+def _plain_box(text: str) -> tuple[Box, str] | None:
+    box, rest = split_box(text)
+    return (box, rest) if box is not None and box.is_plain else None
 
 
 def _with_literals(text: str, parsed: ParsedList) -> Iterator[tuple[int, str, bool]]:

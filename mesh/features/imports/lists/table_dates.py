@@ -45,11 +45,11 @@ def date_order(cells: Iterable[str]) -> DateOrder:
     return orders.pop() if len(orders) == 1 else ""
 
 
-def parse_date(cell: str, order: DateOrder) -> int | None:
+def parse_date(cell: str, order: DateOrder, *, is_start: bool = False) -> int | None:
     """
     Parse a table cell as a date, and return Unix milliseconds; None if it is not a date.
 
-    The time is in the local zone unless the cell names one.
+    The time is in the local zone unless the cell names one. A day means its end, unless *is_start*.
 
     Raises:
         AmbiguousDate: The day and month could be swapped, and *order* is unknown.
@@ -74,7 +74,8 @@ def parse_date(cell: str, order: DateOrder) -> int | None:
             is_ambiguous = {int(first), int(second)} <= set(range(1, 13)) and first != second
     try:
         # Without a year, every import could read another date.
-        return parse_instant(cell, 0, LocalZone()) if re.search(r"\d{4}", cell) else None
+        has_year = re.search(r"\d{4}", cell)
+        return parse_instant(cell, 0, LocalZone(), is_start=is_start) if has_year else None
     except UsageError as error:
         if is_ambiguous:
             raise AmbiguousDate(error.message, hint=error.hint) from None

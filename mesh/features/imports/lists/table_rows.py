@@ -26,13 +26,15 @@ from mesh.features.imports.lists.vocabulary import (
     status_of,
     unit_of,
 )
-from mesh.worknode.fuzzy_match import as_choice, priority_of
+from mesh.worknode.fuzzy_match import as_choice, is_deferred, priority_of
 from mesh.worknode.text import parse_duration
 
 _LINK_TYPES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "related": "related"}
 #: Column roles that may occur several times. For the others, only the first filled cell is used.
 _REPEATABLE: Final = frozenset({"labels", "assignees", "comments", *_LINK_TYPES})
-_DATES: Final = frozenset({"due", "created_at", "updated_at", "closed_at", "done", "cancelled"})
+_DATES: Final = frozenset(
+    {"due", "not_before", "created_at", "updated_at", "closed_at", "done", "cancelled"}
+)
 #: Columns that a spreadsheet template fills in even in its unused rows.
 _PREFILLED: Final = frozenset({"id", "status", "priority", "done", "progress"})
 _FRACTION: Final = re.compile(r"0?[.,]\d+|[01]([.,]0+)?")
@@ -253,10 +255,11 @@ def _comment(item: Item, column: _Column, cell: str) -> dict[str, Any]:
 
 def _date(item: Item, column: _Column, cell: str) -> int | None:
     try:
-        return parse_date(cell.removesuffix(" 12:00 AM") if column.is_day else cell, column.order)
+        text = cell.removesuffix(" 12:00 AM") if column.is_day else cell
+        return parse_date(text, column.order, is_start=column.role == "not_before")
     except AmbiguousDate as error:
         # Only these dates affect scheduling; the others can stay as text.
-        if column.role in {"due", "created_at"}:
+        if column.role in {"due", "not_before", "created_at"}:
             raise UsageError(
                 f"cannot import the date on line {item.line}: {error.message}", hint=error.hint
             ) from None
@@ -292,5 +295,6 @@ def _resolve_links(items: list[Item], ids: Mapping[str, str]) -> None:
         item.parent = ids.get(item.parent.casefold(), item.parent)
         # The dependency does the blocking, and ends by itself.
         has_dependency = any(type_ == "blocks" and name.casefold() in ids for type_, name in links)
-        if has_dependency and item.fields.get("status") == "blocked":
+        is_put_off = is_deferred(item.fields.get("source_status", ""))
+        if has_dependency and item.fields.get("status") == "blocked" and not is_put_off:
             item.fields["status"] = "pending"

@@ -13,7 +13,7 @@ from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.vocabulary import set_status
 from mesh.worknode.fuzzy_match import priority_of
 
-_STATUSES: Final = {"deferred": "blocked", "review": "pending"}
+_STATUSES: Final = {"review": "pending"}
 _DEFAULT_TAG: Final = "master"
 
 

@@ -7,7 +7,7 @@ import unicodedata
 from typing import Final
 
 from mesh.features.imports.items import Item
-from mesh.worknode.fuzzy_match import as_choice, choice_of
+from mesh.worknode.fuzzy_match import as_choice, choice_of, is_deferred
 from mesh.worknode.kinds import TASK_STATUSES
 
 #: Headings in English and German, by the role of their column.
@@ -29,6 +29,7 @@ _HEADINGS: Final = {
     "priority": "priority prio importance urgency priorität wichtigkeit dringlichkeit",
     "due": "due due_date deadline due_by fällig fällig_am fälligkeit fälligkeitsdatum frist"
     " termin bis",
+    "not_before": "not_before defer_date defer_until deferred_until snoozed_until wiedervorlage",
     "assignees": "assignee assignees assigned assigned_to owner who responsible person"
     " zuständig verantwortlich verantwortlicher bearbeiter wer zugewiesen zugewiesen_an",
     "labels": "labels label tag tags category categories"
@@ -56,7 +57,7 @@ _SYNONYMS: Final = {
         "completed": "merged erledigt fertig abgeschlossen",
         "cancelled": "duplicate declined rejected not_planned cannot_reproduce invalid"
         " abgebrochen storniert verworfen entfällt",
-        "blocked": "blockiert wartet wartend zurückgestellt",
+        "blocked": "blockiert wartet wartend",
         "critical": "kritisch dringend sehr_hoch höchste",
         "high": "hoch wichtig",
         "medium": "mittel",
@@ -117,6 +118,8 @@ def status_of(text: str) -> str | None:
     Emoji and punctuation are ignored. A task in progress becomes pending, as no agent has claimed
     it here.
     """
+    if is_deferred(text):
+        return "blocked"
     word = re.sub(r"[^\w\s-]", "", text)
     status = choice_of(standard_word(word), TASK_STATUSES)
     return "pending" if status in _UNCLAIMED else status
