@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from cli.client.invoke import execute
 from crdt.text import merge
+from mesh.core.decoding import decode_typed
+from mesh.core.errors import UsageError
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -22,15 +26,40 @@ def run(app: App, operation: Operation, args: dict[str, Any]) -> int:
     is_bare = set(args) == {"node"} and isinstance(args["node"], str)
     if not (is_bare and sys.stdin.isatty() and sys.stdout.isatty()):
         return execute(app, operation, args)
-    import click  # noqa: PLC0415 - other calls start faster without it
-
     item = app.call("show", args)
     before = item["fields"].get("description") or ""
-    after = click.edit(before, extension=".md")
-    if after is None or after.rstrip("\n") == before.rstrip("\n"):
-        app.done(item, "nothing changed")
-        return 0
-    # The description may have changed while the editor was open.
-    current = app.call("show", {"node": item["id"]})["fields"].get("description") or ""
-    text = merge(*(version.rstrip("\n") for version in (before, current, after)))
-    return execute(app, operation, {"node": item["id"], "set": [["description", text]]})
+    with _edited(app, before) as after:
+        if after.rstrip("\n") == before.replace("\r\n", "\n").rstrip("\n"):
+            app.done(item, "nothing changed")
+            return 0
+        # The description may have changed while the editor was open.
+        current = app.call("show", {"node": item["id"]})["fields"].get("description") or ""
+        text = merge(*(version.rstrip("\n") for version in (before, current, after)))
+        return execute(app, operation, {"node": item["id"], "set": [["description", text]]})
+
+
+@contextmanager
+def _edited(app: App, text: str) -> Iterator[str]:
+    """Yield *text* as the user has edited it. The file stays unless that was surely stored."""
+    import tempfile  # noqa: PLC0415 - other calls start faster without these
+    from pathlib import Path  # noqa: PLC0415 - as above
+
+    import click  # noqa: PLC0415 - as above
+
+    given = f"{text}\n".encode() if text and not text.endswith("\n") else text.encode()
+    with tempfile.NamedTemporaryFile(prefix="mesh-edit-", suffix=".md", delete=False) as file:
+        file.write(given)
+    path, reason = Path(file.name), "the edit was not stored"
+    try:
+        try:
+            click.edit(filename=file.name)
+        except click.ClickException as error:
+            raise UsageError(error.message, hint="check VISUAL or EDITOR") from None
+        after, is_guessed = decode_typed(path.read_bytes())
+        yield after
+        reason = "the editor did not save UTF-8, so it was read as Windows-1252" * is_guessed
+    finally:
+        if reason and path.exists() and path.read_bytes() != given:
+            app.note(f"{reason}; what you typed is kept in {path}")
+        else:
+            path.unlink(missing_ok=True)

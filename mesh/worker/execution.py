@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
@@ -28,7 +27,7 @@ from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
 from mesh.worker.plain import PlainDriver
-from mesh.worker.process import SupervisedProcess
+from mesh.worker.process import SupervisedProcess, os_bytes
 from mesh.worker.protocols import (
     Abort,
     Assignment,
@@ -329,7 +328,6 @@ class Execution:
     def _environment(self, command: Command, checkout: Checkout) -> dict[str, str]:
         task: Mapping[str, Any] = self.assignment.task
         title = task["title"][:_VARIABLE_CHARACTERS_MAX].replace("\0", " ")
-        encoding = sys.getfilesystemencoding()
         variables: dict[str, str | None] = {
             **os.environ,
             **self.toolkit.environment,
@@ -337,7 +335,7 @@ class Execution:
             "MESH_SESSION": self.connection.session,
             "MESH_TASK_ID": task["id"],
             "MESH_TASK_SHORT": task["short"],
-            "MESH_TASK_TITLE": title.encode(encoding, "replace").decode(encoding),
+            "MESH_TASK_TITLE": os.fsdecode(os_bytes(title)),
             "MESH_TASK_PRIORITY": "" if task["priority"] is None else str(task["priority"]),
             "MESH_TASK_ATTEMPT": str(self.assignment.attempt),
             "MESH_TASK_TOKEN": task["claim"]["token"],

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Final
 
+from mesh.core.decoding import AS_WESTERN
 from mesh.core.sessions import Process
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity, shows_variables
@@ -26,6 +27,14 @@ _POLL_S: Final = 0.2
 _REMEMBER_S: Final = 1.0
 #: Reads after the tree has ended. A process that escaped it could write for ever.
 _FINAL_READS_MAX: Final = 64
+
+
+def os_bytes(text: str) -> bytes:
+    """Encode *text* for another program: in the locale's encoding, or else in UTF-8."""
+    try:
+        return os.fsencode(text)
+    except UnicodeEncodeError:
+        return text.encode(errors="surrogateescape")
 
 
 class SupervisedProcess:
@@ -68,7 +77,7 @@ class SupervisedProcess:
         self._selector = selectors.DefaultSelector()
         for name, pipe in (("stdout", self._process.stdout), ("stderr", self._process.stderr)):
             assert pipe is not None
-            decoder = codecs.getincrementaldecoder("utf-8")(errors="replace")
+            decoder = codecs.getincrementaldecoder("utf-8")(errors=AS_WESTERN)
             self._selector.register(pipe, selectors.EVENT_READ, (name, pipe, decoder))
         # A pipe, because a file needs disk space; a thread, because the command need not read it.
         threading.Thread(target=_send, args=(self._process.stdin, stdin), daemon=True).start()

@@ -21,7 +21,7 @@ from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.worker import confinement
 from mesh.worker.machine import MachineTrouble
-from mesh.worker.process import REDIRECTING
+from mesh.worker.process import REDIRECTING, os_bytes
 
 GIT: Final = shutil.which("git") or "git"
 #: Time limit for a command that may use the network.
@@ -192,7 +192,7 @@ class Git:
         try:
             # In a session of its own, git cannot prompt, and Ctrl-C does not cut a step short.
             process = subprocess.Popen(  # noqa: S603 - callers validate what comes from tasks
-                argv,
+                list(map(os_bytes, argv)),
                 bufsize=0,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -205,7 +205,7 @@ class Git:
                 "git is not installed", hint=f"install git {VERSION_MIN} or later"
             ) from None
         try:
-            output, errors = _exchange(process, os.fsencode(stdin), timeout_s)
+            output, errors = _exchange(process, os_bytes(stdin), timeout_s)
         except BaseException as error:
             _end(process)
             if isinstance(error, subprocess.TimeoutExpired):
@@ -275,4 +275,4 @@ def _end(process: subprocess.Popen[bytes]) -> None:
 
 def valid_unicode(text: str) -> str:
     """Replace undecodable bytes in git's output, since file names can contain any bytes."""
-    return os.fsencode(text).decode(errors="replace")
+    return os_bytes(text).decode(errors="replace")
