@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from cli.client.repository import linked_project
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.connection import Connection
 from mesh.worker.git.remote import VIA_MESH
@@ -58,6 +59,7 @@ def start_writer(
 ) -> Writer:
     """Route *lander* through pull requests. The writer resigns when the command ends."""
     writer = settings.writer(lander)
+    writer.project = linked_project()
     hint = "set GH_TOKEN for GitHub, or GITEA_TOKEN for Gitea and Forgejo"
     if writer.connect is None:
         if needs_token:

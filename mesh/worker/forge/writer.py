@@ -52,6 +52,8 @@ class Writer:
     preferences: Preferences = field(kw_only=True, factory=Preferences)
     label: str | None = field(kw_only=True, default=None)
     take_over: bool = field(kw_only=True, default=False)
+    #: Where the tasks of issues go, unless the lander has a subtree of its own.
+    project: str | None = field(kw_only=True, default=None)
     failure: MeshError | None = None
     #: The open pull requests of tasks, at the last poll.
     open_count: int = 0
@@ -105,7 +107,8 @@ class Writer:
             evidence = Evidence(
                 forge, self.server, merger, self.poll_s, self.merges, self.preferences
             )
-            self._issues = Issues(forge, self.label, self._scope) if self.label else None
+            scope = {**self._scope, "under": self._scope["under"] or self.project}
+            self._issues = Issues(forge, self.label, scope) if self.label else None
             self._watcher = Watcher(evidence, self._count, self.lander.target.squash, instead_of)
         return self._watcher
 

@@ -158,3 +158,13 @@ def test_a_released_lander_does_not_push_work_that_needs_a_pull_request(
         new.ok("land", "main", "--pull-request", cwd=clone, **token)
         converge(new, old)
         assert old.ok("show", task)["stage"] == "done"
+
+
+def test_a_lander_puts_the_task_of_an_issue_into_the_linked_project(machine, stand_in, tmp_path):
+    clone = clone_of(stand_in, tmp_path)
+    project = machine.ok("create", "Shop", "--kind", "project")
+    machine.ok("link", project["id"], cwd=clone)
+    stand_in.label(stand_in.open_issue("owner", "Add a"))
+    options = ("main", "--pull-request", "--issues", "mesh")
+    machine.ok("land", *options, cwd=clone, GH_TOKEN=stand_in.token())
+    assert [task["parent"] for task in machine.ok("list", "--kind", "task")] == [project["id"]]
