@@ -12,7 +12,7 @@ from cli.client.repository import current_branch, explain_stale_link, linked_pro
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError
-from mesh.core.sessions import is_person
+from mesh.core.sessions import is_person, process_in
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.errors import HomeMissing
 
@@ -133,13 +133,35 @@ def execute(
         for argument in operation.arguments
     ):
         return _show_each(app, operation, data)
+    _note_project(app, operation, args, data)
     app.done(*present(data) if present else (data, renderer_of(operation)(data)))
-    if operation.name == "claim" and args.get("person") and args.get("process"):
-        app.note(
-            "the claim lasts until the calling program exits; to keep it: export MESH_SESSION=NAME"
-        )
+    _note_claim(app, operation, args, data)
     _note_truncation(app, operation, args, data)
     return 0
+
+
+def _note_claim(app: App, operation: Operation, args: dict[str, Any], data: Any) -> None:
+    """Say that a new claim ends with a process, unless a coding agent's session is that one."""
+    claimed = data.get("next") if operation.name == "done" else data
+    is_claim = operation.name in {"claim", "done", "steal"} or args.get("claim")
+    if not (is_claim and args.get("process") and isinstance(claimed, dict) and "claim" in claimed):
+        return
+    if args.get("person") or process_in(app.session):
+        app.note(
+            "the claim lasts until the calling program or shell exits; to keep it, set "
+            "MESH_SESSION=NAME for every mesh command"
+        )
+
+
+def _note_project(app: App, operation: Operation, args: dict[str, Any], data: Any) -> None:
+    is_loose = operation.name == "create" and args.keys().isdisjoint({"under", "discovered_from"})
+    if (is_loose and "MESH_TASK_ID" not in os.environ) or operation.name == "why":
+        from cli.client import project  # noqa: PLC0415 - for these commands only
+
+        if is_loose:
+            project.note_unlinked(app, data)
+        else:
+            project.warn_if_outside(app, data[0])
 
 
 def _names_caller(args: Mapping[str, Any]) -> bool:

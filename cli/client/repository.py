@@ -50,14 +50,26 @@ def first_line(path: str) -> str:
         return ""
 
 
-def linked_project() -> str | None:
-    """Return the id of the project that `mesh link` has tied to the current git repository."""
+def _shared_line(name: str) -> str:
+    """Return the first line of a file in the git directory that all worktrees share."""
     directory = git_directory()
     if directory is None:
-        return None
+        return ""
     common = first_line(f"{directory}/commondir") or "."
     prefix = common if common.startswith("/") else f"{directory}/{common}"
-    return first_line(f"{prefix}/{LINK_FILE}") or None
+    return first_line(f"{prefix}/{name}")
+
+
+def linked_project() -> str | None:
+    """Return the id of the project that `mesh link` has tied to the current git repository."""
+    return _shared_line(LINK_FILE) or None
+
+
+def is_set_up() -> bool:
+    """Whether `mesh setup` has prepared the current clone."""
+    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - for imports only
+
+    return bool(_shared_line(STATE_FILE))
 
 
 def explain_stale_link(error: MeshError) -> MeshError:

@@ -12,7 +12,10 @@ from typing import IO, TYPE_CHECKING, Any, Final
 import click
 
 from cli.app import App
+from cli.client.project import project_without
+from cli.client.repository import explain_stale_link, is_set_up, linked_project
 from cli.output.imports import imported
+from cli.output.render import one_line, short
 from cli.parsing.options import command, global_options
 from mesh.core.errors import MeshError, UsageError
 from mesh.operations.specs.imports import CLAUDE_FLOW, IMPORT_BYTES_MAX
@@ -27,9 +30,14 @@ IMPORT_S_MAX: Final = 3_600.0
 _FIRST_LINE_CHARACTERS: Final = 1024 * 1024
 #: The number of items by which a renamed list is recognized.
 _SAMPLE_SIZE: Final = 200
+#: The number of tasks by which a repeated import is recognized. One of them suffices.
+_PLACE_SAMPLE_SIZE: Final = 5_000
 
 _under = click.option(
-    "--under", metavar="ITEM", help="Import under this parent item. Default: the tree's root."
+    "--under",
+    metavar="ITEM",
+    help="Import under this parent item. Default: the tree's root. After `mesh setup`: where it "
+    "was imported before, or else the project.",
 )
 _dry_run = click.option("--dry-run", is_flag=True, help="Report what would change; write nothing.")
 
@@ -94,11 +102,52 @@ def import_() -> None:
 @_under
 def beads(app: App, file: IO[bytes], under: str | None) -> None:
     """Import issues of the beads tracker from its export FILE, a repository, or - (stdin)."""
-    arguments = {"content": base64.b64encode(_read(file)).decode(), "under": under}
+    data = _read(file)
+    place = under or _default_place(app, None, lambda: _beads_items(data))
+    arguments = {"content": base64.b64encode(data).decode(), "under": place}
     report = app.call(
         "import_beads", arguments, is_write=True, timeout_s=IMPORT_S_MAX, on_item=_progress(app)
     )
+    _warn_if_outside(app, report, place)
     app.done(report, imported(report))
+
+
+def _beads_items(data: bytes) -> list[Item]:
+    from mesh.features.imports.items import Item  # noqa: PLC0415 - slow to import
+    from mesh.features.imports.records import read_lines  # noqa: PLC0415 - as above
+
+    return [Item(issue.id, str(issue.registers["title"])) for issue in read_lines(data)[0]]
+
+
+def _default_place(app: App, name: str | None, items: Callable[[], list[Item]]) -> str | None:
+    """Return the parent of an import without --under; None for the root."""
+    if (project := linked_project()) is None or not is_set_up():
+        return None
+    tasks = [item for item in items() if item.kind == "task"] or items()
+    try:
+        app.call("show", {"node": project})
+    except MeshError as error:
+        raise explain_stale_link(error) from None
+    places = app.call("import_place", {"content": _sample(tasks, _PLACE_SAMPLE_SIZE), "name": name})
+    return project if project in places or not places else str(places[0])
+
+
+def _sample(items: list[Item], size: int) -> str:
+    from mesh.features.imports.items import Item, pack  # noqa: PLC0415 - slow to import
+
+    sample = items[:: len(items) // size + 1]
+    return base64.b64encode(pack(Item(item.id, item.title) for item in sample)).decode()
+
+
+def _warn_if_outside(app: App, report: dict[str, Any], under: str | None) -> None:
+    # A dry run of a new import has made no folder.
+    is_new = report.get("dry_run") and not (report["updated"] or report["unchanged"])
+    if project := project_without(app, under or "/" if is_new else report["root"]):
+        remedy = "pass" if is_new else f"move it: mesh move {report['root'][:8]}"
+        app.warning(
+            f"the import is outside the project {one_line(project['path'])}, so this clone's "
+            f"workers do not take its tasks; {remedy} --under {short(project)}"
+        )
 
 
 @command("list")
@@ -151,18 +200,15 @@ def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> s
 
     It is the file's folder and name, or the name used by an earlier import if the file was renamed.
     """
-    from mesh.features.imports.items import Item, pack  # noqa: PLC0415 - slow to import
-
     if not path.is_file():
         return parsed.name or "list"
     name = "/".join(path.parts[-2:])
-    sample = parsed.items[:: len(parsed.items) // _SAMPLE_SIZE + 1]
-    content = base64.b64encode(pack(Item(item.id, item.title) for item in sample)).decode()
+    content = _sample(parsed.items, _SAMPLE_SIZE)
+    places = [linked_project(), None] if under is None and is_set_up() else [under]
     # An older node lacks the operation, and the import itself reports a wrong --under.
     with suppress(MeshError):
-        for previous in app.call(
-            "import_known", {"content": content, "name": name, "under": under}
-        ):
+        asked = ({"content": content, "name": name, "under": place} for place in places)
+        for previous in (found for it in asked for found in app.call("import_known", it)):
             folder, _, file = previous.rpartition("/")
             if folder == path.parent.name and not path.with_name(file).exists():
                 app.note(f"treating this as {previous}, renamed; for a separate list use --name")
@@ -233,14 +279,17 @@ def _send(app: App, items: list[Item], name: str, options: dict[str, Any]) -> di
             f"the items to import exceed {IMPORT_BYTES_MAX} bytes even when compressed",
             hint="split the file and import the parts separately",
         )
+    under = options["under"] or _default_place(app, name, lambda: items)
     report = app.call(
         "import_items",
-        {"content": base64.b64encode(data).decode(), "name": name, **options},
+        {"content": base64.b64encode(data).decode(), "name": name, **options, "under": under},
         is_write=not options["dry_run"],
         timeout_s=IMPORT_S_MAX,
         on_item=_progress(app),
     )
-    return {**report, "dry_run": options["dry_run"]}
+    report = {**report, "dry_run": options["dry_run"]}
+    _warn_if_outside(app, report, under)
+    return dict(report)
 
 
 def _add_remarks(report: dict[str, Any], key: str, remarks: Iterable[object]) -> None:

@@ -10,6 +10,7 @@ from typing import Any, Final
 import click
 
 from cli.app import App
+from cli.client.project import LINK_REMEDY
 from cli.output.render import one_line
 from cli.output.reporting import wait_lines
 from cli.worker.setting_options import clone_settings
@@ -32,6 +33,11 @@ def start_worker(worker: Worker) -> None:
     connection, workspace = worker.connection, worker.toolkit.workspace
     if isinstance(workspace, GitWorkspace):
         note = connection.note
+        if worker.landing is not None and not worker.task_filter.get("under"):
+            note(
+                "this clone is not linked to a project, so this worker also takes and lands tasks "
+                f"that were meant for other repositories; {LINK_REMEDY}"
+            )
         preflight.wait_for_lander(
             partial(
                 preflight.check_worker, workspace.repository, workspace.remote, connection, note

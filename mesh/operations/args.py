@@ -521,6 +521,11 @@ class ImportKnownArgs(TypedDict):
     under: str | None
 
 
+class ImportPlaceArgs(TypedDict):
+    content: str
+    name: str | None
+
+
 class InboxArgs(TypedDict):
     node: str | None
     keep: bool

@@ -18,13 +18,14 @@ from mesh.features.imports.items import unpack
 from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
 from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import ImportResult
-from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownArgs
+from mesh.operations.args import ImportBeadsArgs, ImportItemsArgs, ImportKnownArgs, ImportPlaceArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.imports import CLAUDE_FLOW
 from mesh.replica.replica import Replica
 from mesh.worknode.compose import shared_key
 from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import title_of
+from mesh.worknode.text import id_text
 
 _FOLDER_SUFFIX: Final = " import"
 
@@ -81,6 +82,25 @@ async def import_known(context: Context, args: ImportKnownArgs) -> list[str]:
             if 2 * count > len(issues):
                 matches.append((-count, name))
     return [name for _, name in sorted(matches)]
+
+
+async def import_place(context: Context, args: ImportPlaceArgs) -> list[str]:
+    """
+    Return each `under` of an earlier import of this name that has one of these tasks.
+
+    The name alone proves nothing, since every repository has a `tasks.md` or beads of its own.
+    """
+    issues = unpack(await trio.to_thread.run_sync(_decode, args["content"]))
+    replica, source = context.node.replica, _source(args["name"]) if args["name"] else BEADS
+    parents = replica.store.origins.parents()
+    folders = {under: worknode_id(under, CLASS_SHARED, source.key) for under in sorted(parents)}
+    return [
+        id_text(under)
+        for under, folder in folders.items()
+        if folder in parents
+        and context.can_see(folder)
+        and any(_contains(replica, folder, issue) for issue in issues)
+    ]
 
 
 def _source(name: str) -> Source:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
-from capability.ids import NodeKey, session_id
+from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import NS_WORK
 from mesh.core.inputs import LOCAL, SOFT
 from mesh.core.writes import SetRegister, Write
@@ -14,6 +14,7 @@ from mesh.features.agents.claim_views import (
     TaskRef,
     WorkView,
     claim_view,
+    holder_name,
     task_ref,
     work_view,
 )
@@ -27,6 +28,7 @@ from mesh.operations.args import (
     ProgressArgs,
 )
 from mesh.operations.context import Context
+from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import Json
 
@@ -52,6 +54,7 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
     """Record a task's percent complete and a note; raise Conflict if the caller lost its claim."""
     task_id = resolve(context.node.replica, args["node"])
     require_claim_not_lost(context, task_id)
+    _warn_if_unclaimed(context, task_id)
     writes: list[Write] = [SetRegister(task_id, NS_WORK, "progress", args["percent"])]
     writes += [
         *note_writes(context, task_id, args["note"]),
@@ -64,6 +67,21 @@ async def progress(context: Context, args: ProgressArgs) -> WorkView:
     )
     await context.submit(writes, level=SOFT if is_own else LOCAL)
     return work_view(context, task_id)
+
+
+def _warn_if_unclaimed(context: Context, task_id: WorknodeId) -> None:
+    """Warn a caller who may have claimed the task under another session, such as a past shell's."""
+    replica = context.node.replica
+    state = replica.store.task_state(task_id)
+    if not state.claims or (state.holder and Caller.of(context).has_made(replica, state.holder)):
+        return
+    now = "the last one has ended"
+    if state.holder is not None:
+        now = f"{holder_name(context, state.holder)} is working on it"
+    context.warn(
+        f"you have no claim on {short_id(replica, task_id)}: {now}. A claim ends with the shell "
+        "that made it, unless MESH_SESSION is set"
+    )
 
 
 async def agents(context: Context, _: AgentsArgs) -> list[AgentView]:

@@ -22,6 +22,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
+from mesh.features.tasks.outside_project import warn_of_outsiders
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
@@ -77,6 +78,7 @@ async def list_ready(
 async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:
     """List the tasks that the caller can claim, then the other open ones and what blocks each."""
     backlog, eligibility = context.node.tasks, Eligibility(context, task_filter)
+    warn_of_outsiders(context, eligibility.under)
     free = list(offered(context, task_filter))
     rest = sorted(
         filter(eligibility.selects, set(backlog.open()).difference(free)), key=backlog.urgency

@@ -99,5 +99,22 @@ FAMILY: Final = Family(
             ),
             answer="a list of names, best match first; empty if this name was imported before",
         ),
+        Operation(
+            "import_place",
+            "mesh.features.imports.handlers:import_place",
+            (
+                Argument(
+                    "content",
+                    required=True,
+                    bytes_max=_TEXT_BYTES_MAX,
+                    help="Some tasks of the file to be imported, as for `import_known`.",
+                ),
+                Argument("name", help="The name of the import. Default: that of beads."),
+            ),
+            effect="read",
+            is_command=False,
+            help="Find the items under which a file's tasks were imported before.",
+            answer="a list of ids",
+        ),
     ),
 )
