@@ -39,6 +39,8 @@ _FENCE: Final = re.compile(r"\s*(`{3,}(?!.*`)|~{3,})")
 _FRONT_MATTER: Final = re.compile(r"---\n\w[\w-]*:.*?\n---$", re.DOTALL | re.MULTILINE)
 _RULE: Final = re.compile(r"\s*([-*_=]\s*){3,}")
 _ESCAPED: Final = re.compile(r"\\([!-/:-@\[-`{-~])")
+#: Copied from a terminal.
+_COLOUR: Final = re.compile(r"\x1b\[[\d;]*m")
 _STRUCK: Final = re.compile(r"~~(.+)~~")
 #: spec-kit: `T012 [P] [US1] Create the model (depends on T010, T003-T005)`.
 _SPEC_KIT_TASK: Final = re.compile(r"\**(T\d{3,}[a-z]?)\b[*:]*((?:\s*\[[\w-]{1,12}\](?!\())*)")
@@ -190,7 +192,7 @@ def _lines(text: str, parsed: ParsedList) -> Iterator[tuple[str, _Block | None, 
     current: _Block | None = None
     follows_blank = False
     for number, raw, is_literal in _with_literals(text, parsed):
-        line = raw.expandtabs(4).replace("\u00a0", " ")
+        line = _COLOUR.sub("", raw).expandtabs(4).replace("\u00a0", " ")
         block = None if is_literal else _block(line, number)
         # Text that follows a blank line belongs to a bullet only if it is indented further.
         ends_bullets = line and follows_blank and not is_literal

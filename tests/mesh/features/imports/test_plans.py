@@ -57,6 +57,10 @@ def test_lines_that_become_text_are_named_but_details_are_not():
     assert [remark.line for remark in read_list(text.encode(), "a.md").warnings] == [4, 9, 10]
 
 
+def test_a_task_that_was_copied_in_colour_is_read():
+    assert tasks("\x1b[1;32m- [x] One\x1b[0m\n- [ ] Two") == {"One": "completed", "Two": "pending"}
+
+
 def test_a_dash_is_work_in_progress_only_in_kiros_plans():
     assert tasks("- [-] One\n") == {"One": "cancelled"}
     assert tasks("- [-] One\n  - _Requirements: 1.1_\n") == {"One": "pending"}
