@@ -26,8 +26,9 @@ from mesh.worker.programs import find_program
 from mesh.worker.project import acceptance
 from mesh.worker.project.acceptance import Grant
 from mesh.worker.project.clone import CloneSettings
-from mesh.worker.project.file import PATH, Values, parse, render
+from mesh.worker.project.file import PATH, Values, literal, parse, render
 from mesh.worker.project.setting import Value
+from mesh.worker.project.table import SETTINGS
 from mesh.worker.setup.files import Files
 from mesh.worker.setup.proposal import propose, without_covered_hosts
 from mesh.worker.setup.server import Target, find_protection, find_remote, find_target
@@ -44,7 +45,7 @@ class Plan:
         origin: Where that file is, in words; None if it is a proposal.
         is_own_file: Whether the file is, or will be, a change in the user's checkout.
         agent: The agent and its arguments, if they are to be recorded.
-        remote: The git remote to record, if the clone has no `origin`.
+        local: The settings to record in git's configuration, since the file lacks them.
         found: What was found out, and what a person should know.
     """
 
@@ -57,7 +58,7 @@ class Plan:
     origin: str | None = None
     is_own_file: bool = False
     agent: tuple[str, ...] = ()
-    remote: str | None = None
+    local: dict[str, str] = field(factory=dict)
     found: list[str] = field(factory=list)
 
     @property
@@ -82,8 +83,8 @@ class Plan:
             yield f"{verb} the project {title}, with a review gate and judged goals"
         if not self.project.is_linked or self.project.id != linked_project():
             yield f"link this clone to the project {title}"
-        if self.remote:
-            yield f"land through the git remote {self.remote} (git config mesh.via)"
+        for name, value in self.local.items():
+            yield f"set {SETTINGS[name].git_key} to {value} in this clone's git config"
         if self.agent:
             yield f"have `mesh work` run the agent {shlex.join(self.agent)} (git config mesh.agent)"
         text = indent(render(self.values), "    ").rstrip()
@@ -119,11 +120,22 @@ def make_plan(app: App, repository: Repository, agent: str | None, words: Sequen
         _propose(plan, settings)
     else:
         plan.origin = PATH if source.is_own else f"{PATH} of {target.branch}"
-        plan.values = {"target": target.branch, **parse(source.data, plan.origin)}
+        plan.values = parse(source.data, plan.origin)
         plan.is_own_file = source.is_own
-    if target.via != (evolve(settings, project=plan.values).text("via") or DEFAULT_REMOTE):
-        plan.remote = target.via
+    _compare_with_clone(plan, evolve(settings, project=plan.values))
     return plan
+
+
+def _compare_with_clone(plan: Plan, settings: CloneSettings) -> None:
+    """Add what the clone needs besides the file, and say where it overrides the file."""
+    if settings.text("target") is None:
+        plan.local["target"] = plan.target.branch
+    if plan.target.via != (settings.text("via") or DEFAULT_REMOTE):
+        plan.local["via"] = plan.target.via
+    for name, value in plan.values.items():
+        if (own := settings.value(name)) is not None and own != value:
+            key = SETTINGS[name].git_key
+            plan.found.append(f"git config {key} takes precedence here: {name} = {literal(own)}")
 
 
 def _find_file(repository: Repository, settings: CloneSettings) -> tuple[Target, Source]:

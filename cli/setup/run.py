@@ -99,8 +99,8 @@ def _apply(app: App, plan: Plan) -> dict[str, Any]:
     plan.project = link_project(app, repository, plan.project)
     if plan.writes_file:
         _write(plan)
-    if plan.remote:
-        repository.git("config", "--local", SETTINGS["via"].git_key, plan.remote)
+    for name, value in plan.local.items():
+        repository.git("config", "--local", "--replace-all", SETTINGS[name].git_key, value)
     if plan.agent:
         acceptance.record_agent(repository, plan.agent[0], plan.agent[1:])
     acceptance.accept(repository, plan.values, commit=plan.target.tip)
@@ -112,6 +112,8 @@ def _write(plan: Plan) -> None:
     try:
         path.parent.mkdir(exist_ok=True)
         draft = path.with_suffix(".new")
+        # The repository may have a link of that name.
+        draft.unlink(missing_ok=True)
         draft.write_text(render(plan.values), encoding="utf-8")
         draft.replace(path)
     except OSError as error:

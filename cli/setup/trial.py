@@ -9,6 +9,7 @@ from pathlib import Path
 from string import Template
 from typing import Final
 
+import click
 from attrs import define, evolve, field
 
 from cli.app import App, printable
@@ -21,6 +22,7 @@ from mesh.worker import confinement
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.connection import Connection
+from mesh.worker.forge.settings import withhold_tokens
 from mesh.worker.git import local_files, preflight
 from mesh.worker.git.leftovers import LANDING_LOCK
 from mesh.worker.git.preparation import throwaway
@@ -36,6 +38,7 @@ from mesh.worker.project.file import PATH
 from mesh.worker.protocols import Fault, Outcome
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox
+from mesh.worker.sandbox.toolchains import TOOLCHAINS
 from mesh.worker.sandbox.versions import differences
 from mesh.worker.setup import by_products
 from mesh.worker.setup.login import try_agent
@@ -119,6 +122,8 @@ class _Run:
             return []
         with self.step("forge"):
             self._forge(target)
+        if self.settings.value("pull-request") and self.sandbox is None:
+            withhold_tokens()
         with self.step("check"), self._merger(lander, target.tip) as merger:
             patterns = self._check(merger, target)
         if not self.connection.stopping.is_set():
@@ -225,7 +230,7 @@ class _Run:
         return by_products.patterns_in(merger.worktree)
 
     def _failed(self, name: str, run: ShellResult, place: str) -> None:
-        lines = run.output.strip().splitlines()
+        lines = click.unstyle(run.output).strip().splitlines()
         self.app.note(printable("\n".join(f"  | {line}" for line in lines[-_OUTPUT_LINES_MAX:])))
         found, edit = f"`{mask(run.command)}` {run.ending} on {place}", f"correct {name} in {PATH}"
         if hosts := self._refusal():
@@ -237,6 +242,9 @@ class _Run:
             remedy = f"install the program that is missing, and put it on PATH; or {edit}"
         else:
             remedy = f"push a fix to the target, or {edit}"
+            names = (name for row in TOOLCHAINS for name in row.version_files.split())
+            for pin in (name for name in names if (self.repository.top / name).exists()):
+                remedy += f"; check that the version in {pin} is the one on PATH"
             if self.sandbox is not None:
                 remedy += (
                     f"; if it passes unconfined, see what it lacks with `mesh sandbox -- sh -c "

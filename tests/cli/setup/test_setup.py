@@ -151,7 +151,8 @@ def test_a_script_accepts_hosts_but_no_files_or_variables(running, shop):
     (shop / PATH).write_text(text)
     sh(shop, PUSH)
     assert set_up(running, shop)[0] == 0
-    assert accepted(shop).keys() == {"target", "check", "sandbox", "sandbox.hosts"}
+    assert accepted(shop).keys() == {"check", "sandbox", "sandbox.hosts"}
+    assert sh(shop, "git config mesh.target") == "main"
     asked = at_terminal(running, shop, ["y"])
     assert (asked.returncode, 'sandbox.env = ["KEY"]' in asked.stderr) == (0, True), asked
     assert set_up(running, shop)[1]["changed"] is False
@@ -175,13 +176,13 @@ def test_a_task_cannot_have_its_own_file_accepted(running, shop):
     ("lines", "name", "remedy"),
     [
         ('setup = "no-such-tool"\ncheck = "true"', "setup", "install"),
-        ('check = "test -e uncommitted"', "check", "push a fix"),
+        ('check = "test -e uncommitted"', "check", ".nvmrc"),
         ('check = "sleep 600"\ncheck-timeout = 1', "check", "check-timeout"),
         ('target = "main"', "check", "add check"),
     ],
 )
 def test_a_failure_has_its_remedy_and_doctor_repeats_it(running, shop, lines, name, remedy):
-    sh(shop, "mkdir .mesh; touch uncommitted")
+    sh(shop, "mkdir .mesh; touch uncommitted .nvmrc")
     (shop / PATH).write_text(lines)
     code, data = set_up(running, shop)
     assert (code, list(failures(data["trial"]))) == (1, [name])
@@ -189,6 +190,13 @@ def test_a_failure_has_its_remedy_and_doctor_repeats_it(running, shop, lines, na
     again = running.run("--json", "doctor", cwd=shop)
     assert (again.returncode, list(failures(json.loads(again.stdout)["data"]))) == (1, [name])
     assert name not in {finding["check"] for finding in running.ok("doctor", cwd=shop.parent)}
+
+
+@pytest.mark.full
+def test_the_file_is_not_written_through_a_link(running, shop, tmp_path):
+    sh(shop, "echo mine > ../notes; mkdir .mesh; ln -s ../../notes .mesh/project.new")
+    assert set_up(running, shop)[0] == 0
+    assert (tmp_path / "notes").read_text() == "mine\n"
 
 
 @pytest.mark.full
