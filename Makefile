@@ -57,6 +57,7 @@ generate: $(READY)
 	@$(BIN)/python -m tools.argument_types
 	@$(BIN)/python -m tools.blocking_sdk
 	@$(BIN)/python -m tools.cli_reference
+	@$(BIN)/python -m tools.settings_reference
 
 demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)

@@ -14,6 +14,7 @@ from cli.client.repository import LINK_FILE, explain_stale_link, linked_project
 from cli.commands.work import connect, stop_signals
 from cli.output import landing as output
 from cli.parsing.options import command
+from cli.worker.following import follow_as_lander
 from cli.worker.forge_options import start_writer, take_forge_settings
 from cli.worker.git_options import git_settings
 from cli.worker.lifecycle import start_lander
@@ -127,6 +128,7 @@ def land(
                 hint="omit --take-over: with a git server, any machine can merge",
             )
         job = LandingJob(lander, holder)
+        follow_as_lander(connection, job)
         job.run(connection, watch=holder is not None if watch is None else watch)
     is_stopped = connection.stopping.is_set()
     return _summarize(app, lander, writer, job.waiting, is_stopped=is_stopped)

@@ -29,7 +29,10 @@ from cli.daemon.worker_service import (
 )
 from cli.output.diagnostics import LOCAL_NETWORK_REMEDY
 from cli.parsing.options import command, global_options
+from cli.worker.lost_variables import lost_variables
+from cli.worker.setting_options import clone_settings
 from mesh.core.errors import Conflict, LocalError, NotFound, Precondition, Unavailable, UsageError
+from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
 #: How long a node may take to load its log before the service counts as started.
@@ -49,9 +52,6 @@ _NO_KEYCHAIN: Final = (
     "logins; pass tokens with --env, such as CLAUDE_CODE_OAUTH_TOKEN from `claude setup-token`"
 )
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
-_LOGIN: Final = re.compile(
-    r"(ANTHROPIC|CLAUDE_CODE|OPENAI|CODEX|GEMINI|GH|GITHUB|GITEA|FORGEJO)_\w*(KEY|TOKEN)"
-)
 
 
 def _define_service(words: Sequence[str], variables: Sequence[str]) -> Definition:
@@ -104,9 +104,21 @@ def _named(home: Path, name: str) -> ServiceFiles:
     return ServiceFiles(home, name)
 
 
-def _missing_logins(definition: Definition) -> list[str]:
-    """Return the variables of this environment that hold a login, and that the service lacks."""
-    return sorted(set(filter(_LOGIN.fullmatch, os.environ)) - set(definition.environment))
+def _note_lost_variables(app: App, definition: Definition) -> None:
+    if lost := lost_variables(os.environ, definition.environment, clone_settings()):
+        app.note(
+            f"the service lacks {', '.join(lost)}; for each that it needs, repeat this with "
+            f"--env NAME"
+        )
+
+
+def _wants_bare_worker(home: Path) -> bool:
+    """Whether this is a clone that is set up, and that has no worker's service yet."""
+    settings = clone_settings()
+    if settings.project is None or settings.text("agent") is None:
+        return False
+    installed = (files.load() for files in ServiceFiles.all_in(home))
+    return not any((it.folder, it.arguments[0]) == (str(Path.cwd()), "work") for it in installed)
 
 
 def _system_option(function: Callable[..., Any]) -> Any:
@@ -154,12 +166,17 @@ def install(
 
     With `work` or `land` and their arguments, it runs that command in the current folder whenever
     the node runs. After the node has restarted, as in an upgrade, the command finishes its tasks
-    and restarts too. Installing it again replaces it.
+    and restarts too. Installing it again replaces it. In a clone that `mesh setup` has prepared,
+    the command defaults to a bare `work`, which is installed beside the node's service.
     """
     home, files = _home(app), None
-    if words:
-        definition = _define_service(words, variables)
+    is_set_up = not words and clone_settings().project is not None
+    is_bare = is_set_up and not is_printed and _wants_bare_worker(home.path)
+    if words or is_bare or (is_set_up and (name or variables)):
+        definition = _define_service(words or ("work",), variables)
         files = _files_for(home.path, definition, name)
+        # Before it starts, since a gateway's key without its address goes to the default provider.
+        _note_lost_variables(app, definition)
     elif name or variables:
         raise UsageError(
             "--name and --env are for a worker or lander",
@@ -171,6 +188,11 @@ def install(
     if is_printed:
         app.done({**_data(unit), "text": unit.text}, unit.text.rstrip())
         return
+    if is_bare and not _is_running(home):
+        node = service_of(home.path, is_system=system, has_desktop=has_desktop)
+        if not node.path.exists():
+            _install(node)
+            app.note(f"{node.name} is started")
     if files is not None:
         _install_worker(app, unit, files, definition, is_system=system)
     else:
@@ -179,9 +201,21 @@ def install(
             home.lock().release()
         _install(unit)
         app.done(_data(unit) | {"active": True}, f"✓ {unit.name} is started\n  {unit.path}")
+    _note_limits(app, system=system, has_desktop=has_desktop, is_worker=files is not None)
+
+
+def _is_running(home: Home) -> bool:
+    try:
+        home.lock().release()
+    except HomeInUse:
+        return True
+    return False
+
+
+def _note_limits(app: App, *, system: bool, has_desktop: bool, is_worker: bool) -> None:
     if _is_mac() and not has_desktop:
         app.note("nobody is logged in at this Mac's screen; to start it at boot, use --system")
-    if _is_mac() and files is not None and (system or not has_desktop):
+    if _is_mac() and is_worker and (system or not has_desktop):
         app.note(_NO_KEYCHAIN)
     if not system and _is_mac():
         app.note(f"if peers or a git server say `No route to host`: {LOCAL_NETWORK_REMEDY}")
@@ -254,8 +288,6 @@ def _install_worker(
         )
     data = _worker_data(files, is_system=is_system)
     app.done(data, f"✓ {_worker_line(data)}\n  {unit.path}")
-    if missing := _missing_logins(definition):
-        app.note(f"the service lacks {', '.join(missing)}; if it needs one, repeat this with --env")
     if not any(service_of(files.home, is_system=s).path.exists() for s in (False, True)):
         app.note("to start the node at boot too: mesh down, then mesh service install")
 

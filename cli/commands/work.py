@@ -20,12 +20,14 @@ from cli.app import App, OutputClosed, discard
 from cli.client.repository import explain_stale_link, linked_project
 from cli.parsing.options import command
 from cli.worker.agent_options import AgentOptions, agent_options, show_dry_run
-from cli.worker.bare import add_reviewer, take_clone_defaults, take_free_role
+from cli.worker.bare import complete_team, take_clone_defaults
+from cli.worker.following import follow_as_worker
 from cli.worker.forge_options import start_writer, take_forge_settings
 from cli.worker.git_options import git_settings
 from cli.worker.lifecycle import note_unlanded, start_worker, worker_name
 from cli.worker.sandbox_options import SandboxOptions
 from cli.worker.setting_options import SectionedCommand, section, setting_options
+from cli.worker.shown_settings import settings_text, shown_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.observe.processes import identity, is_running
@@ -87,46 +89,35 @@ _REPEAT_S: Final = 1.0
 )
 @setting_options(Group.MACHINE)
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
-def work(
-    app: App,
-    *,
-    jobs: int,
-    skills: str | None,
-    under: str | None,
-    checks: bool,
-    role: str | None,
-    until_empty: bool,
-    words: tuple[str, ...],
-    **more: Any,
-) -> int:
+def work(app: App, *, checks: bool, role: str | None, words: tuple[str, ...], **more: Any) -> int:
     """
     Claim tasks one after another, and run a coding agent or COMMAND for each.
 
-    Without --agent or COMMAND, it works as `mesh setup` has prepared this clone: it plans,
-    implements, reviews, judges and lands. An option overrides `git config mesh.*`, and that
-    overrides .mesh/project.toml.
+    Without --agent or COMMAND, it plans, implements, reviews, judges and lands, as `mesh setup`
+    has prepared this clone. Options override `git config mesh.*`, and that .mesh/project.toml.
 
-    COMMAND gets the task as JSON on standard input, and the environment variables MESH_TASK_ID,
-    _SHORT, _TITLE, _PRIORITY, _ATTEMPT, _TOKEN and _BRANCH; with --role also MESH_ROLE and
-    MESH_MODEL. Its standard output becomes the result, and a line that starts with a percentage
-    (`40% reading`) reports progress. Exit code 0 completes the task, 75 defers it for 5 minutes,
-    and any other fails the attempt. Ctrl-C ends the commands and releases their tasks; `mesh drain`
-    lets them finish.
+    COMMAND gets the task as JSON on standard input and in MESH_TASK_* variables. Its output is the
+    result; exit code 0 completes the task, 75 defers it, and any other fails the attempt. Ctrl-C
+    ends the commands and releases their tasks; `mesh drain` lets them finish.
 
-    With --land, a task is done only when its commits are merged, checked and pushed. Its patch and
-    check output are attached to it, where every member can read them.
+    A task that lands has its patch and check output attached, where every member can read them.
     """
+    jobs, until_empty, skills, under = map(more.pop, ("jobs", "until_empty", "skills", "under"))
     is_bare = not words and more["agent"] is None
     if is_bare:
         words = take_clone_defaults(more, checks=checks)
     agents, sandbox = AgentOptions.take(more), SandboxOptions.take(more)
+    if is_bare and agents.dry_run and agents.agent is None:
+        return _show_only_settings(app, lands=more["target"] is not None)
     agents.check(app, words)
     forge, trust = take_forge_settings(more), more.pop("trust") or None
     options, under = git_settings(more), under or linked_project()
-    wanted = {"under": under, "skills": skills, "trust": trust}
+    wanted: dict[str, Any] = {"under": under, "skills": skills, "trust": trust}
     if agents.dry_run:
         model = None if role is None else _model_of(app.call("roles"), role)
-        show_dry_run(app, agents.driver(app, words, model), {**wanted, "checks": checks or None})
+        shown = shown_settings(app, is_bare=is_bare, lands=options.branch is not None)
+        wanted["checks"] = checks or None
+        show_dry_run(app, agents.driver(app, words, model), wanted, shown)
         return 0
     connection = connect(app)
     sandbox.start(connection, agents.agent, words)
@@ -139,26 +130,38 @@ def work(
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)
     shell = _open_shell(options, connection)
     to_writer = partial(start_writer, forge, connection, needs_token=False) if forge else None
-    workspace, landing = options.workspace(Path.cwd(), shell, under, to_writer, agent=agents.agent)
-    reviews = agents.workspace(workspace, connection.stopping, checks=True)
-    workspace = agents.workspace(workspace, connection.stopping, checks=checks)
+    tasks, landing = options.workspace(Path.cwd(), shell, under, to_writer, agent=agents.agent)
+    workspace = agents.workspace(tasks, connection.stopping, checks=checks)
     task_filter = {**wanted, **driver.task_filter, **workspace.task_filter}
     if agents.agent and landing:
         task_filter["repairs"] = True
     task_filter = _accepted(connection, task_filter, needs_git=options.uses_worktrees)
-    environment = {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
     breaker = Breaker(BATCH_PAUSE_S_MAX if until_empty else PAUSE_S_MAX)
-    toolkit = sandbox.equip(Toolkit(driver, workspace, environment), words)
+    toolkit = sandbox.equip(Toolkit(driver, workspace, _role_variables(role, model)), words)
     name = worker_name(app)
     worker = Worker(toolkit, connection, task_filter, until_empty, breaker, landing, name=name)
     if is_bare and not checks:
-        add_reviewer(worker, reviews)
-        if landing is not None:
-            take_free_role(landing, connection)
+        complete_team(worker, agents.workspace(tasks, connection.stopping, checks=True))
     start_worker(worker)
+    follow_as_worker(worker, tasks, agents.agent)
+    _register(worker, jobs, role, model)
+    return _run(app, worker, jobs)
+
+
+def _role_variables(role: str | None, model: str | None) -> dict[str, str]:
+    return {} if role is None else {"MESH_ROLE": role, "MESH_MODEL": model or ""}
+
+
+def _register(worker: Worker, jobs: int, role: str | None, model: str | None) -> None:
     for job in worker.job_connections(jobs + bool(worker.reviewer)) if role else ():
         job.call("agent_register", {"role": role, "model": model})
-    return _run(app, worker, jobs)
+
+
+def _show_only_settings(app: App, *, lands: bool) -> int:
+    shown = shown_settings(app, is_bare=True, lands=lands)
+    app.note("this clone has no agent; choose one: mesh setup")
+    app.done({"settings": shown}, settings_text(shown))
+    return 0
 
 
 def _open_shell(options: GitSettings, connection: Connection) -> Shell:

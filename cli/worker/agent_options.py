@@ -16,7 +16,8 @@ from attrs import fields_dict, frozen
 
 from cli.app import App
 from cli.coding_agents.mesh_command import mesh_command
-from cli.worker.setting_options import setting_options
+from cli.worker.setting_options import clone_settings, setting_options
+from cli.worker.shown_settings import ShownSetting, settings_text
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
@@ -52,7 +53,7 @@ _OPTIONS: Final[tuple[Callable[[Any], Any], ...]] = (
     click.option(
         "--dry-run",
         is_flag=True,
-        help="Show the agent's command, its permissions and the next prompt, and exit.",
+        help="Show each setting's source, the agent's command and the next prompt, and exit.",
     ),
 )
 
@@ -62,6 +63,13 @@ def agent_options(command: _Command) -> _Command:
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
+
+
+def stall_seconds(stall: str | None, agent: str | None) -> int | None:
+    """Return for how long a command may be silent; None for ever."""
+    if stall is None:
+        return STALL_S_DEFAULT if agent else None
+    return parse_duration(stall) or None
 
 
 @frozen(kw_only=True)
@@ -82,9 +90,7 @@ class AgentOptions:
 
     @property
     def stall_s(self) -> int | None:
-        if self.stall is None:
-            return STALL_S_DEFAULT if self.agent else None
-        return parse_duration(self.stall) or None
+        return stall_seconds(self.stall, self.agent)
 
     def check(self, app: App, arguments: Sequence[str]) -> None:
         """
@@ -149,7 +155,9 @@ class AgentOptions:
             return tasks
         if checks:
             wanted = {**tasks.task_filter, "checks": True}
-            setup = tasks.setup if isinstance(tasks, GitWorkspace) else None
+            # Unless it was typed, each review reads the clone's, which may change.
+            is_typed = isinstance(tasks, GitWorkspace) and "setup" in clone_settings().typed
+            setup = clone_settings().text("setup") if is_typed else None
             return ReviewWorkspace(Path.cwd(), wanted, stopping, setup)
         return GoalWorkspace(tasks, Path.cwd())
 
@@ -165,7 +173,9 @@ def with_absolute_script(command: Sequence[str]) -> list[str]:
     ]
 
 
-def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) -> None:
+def show_dry_run(
+    app: App, driver: AgentDriver, task_filter: Mapping[str, Any], settings: dict[str, ShownSetting]
+) -> None:
     """
     Print the coding agent's command line, permissions and next prompt, without running it.
 
@@ -186,9 +196,15 @@ def show_dry_run(app: App, driver: AgentDriver, task_filter: Mapping[str, Any]) 
         app.note(f"{argv[0]} is not installed, or not on PATH")
     no_prompt = "the prompt is made for each delivery" if is_reviewer else "no task is ready"
     lines = [
+        settings_text(settings),
         f"command: {shlex.join(argv)}",
         f"permissions: it may {profile.permissions}",
         no_prompt if prompt is None else f"prompt for the next task:\n\n{prompt.rstrip()}",
     ]
-    data = {"agent": profile.name, "command": argv, "permissions": profile.permissions}
+    data: dict[str, Any] = {
+        "agent": profile.name,
+        "command": argv,
+        "permissions": profile.permissions,
+    }
+    data |= {"settings": settings}
     app.done({**data, "prompt": prompt}, "\n".join(lines))

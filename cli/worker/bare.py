@@ -28,8 +28,14 @@ def take_clone_defaults(options: dict[str, Any], *, checks: bool) -> tuple[str, 
     return settings.agent_words if options["agent"] else ()
 
 
-def add_reviewer(worker: Worker, reviews: Workspace) -> None:
-    """Give *worker* a further job, which reviews deliveries in the workspace *reviews*."""
+def complete_team(worker: Worker, reviews: Workspace) -> None:
+    """Have *worker* review too, in the workspace *reviews*, and land wherever it can."""
+    _add_reviewer(worker, reviews)
+    if worker.landing is not None:
+        _take_free_role(worker.landing, worker.connection)
+
+
+def _add_reviewer(worker: Worker, reviews: Workspace) -> None:
     shared = {k: v for k, v in worker.task_filter.items() if k not in {"stack", "repairs"}}
     # Without APPROVE, the node warns at every look at the backlog.
     connection = evolve(worker.connection, note=lru_cache(maxsize=1)(worker.connection.note))
@@ -43,7 +49,7 @@ def add_reviewer(worker: Worker, reviews: Workspace) -> None:
     )
 
 
-def take_free_role(landing: LandingJob, connection: Connection) -> None:
+def _take_free_role(landing: LandingJob, connection: Connection) -> None:
     """With `--via mesh`, make this machine the lander, unless another is or it lacks the right."""
     remote = landing.lander.remote
     if not isinstance(remote, BundleRemote):

@@ -617,6 +617,12 @@ class LandingAcceptArgs(TypedDict):
     merged: str | None
 
 
+class LandingApprovalsArgs(TypedDict):
+    repository: str | None
+    path: str
+    tasks: tuple[str, ...]
+
+
 class LandingClaimArgs(TypedDict):
     node: str
     commit: str | None

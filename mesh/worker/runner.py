@@ -210,13 +210,13 @@ class Worker:
         for thread in threads:
             while thread.is_alive() and (self._busy or self._clock.now() < deadline_s):
                 if self._clock.now() < deadline_s:
-                    self._cancel_claim_waits()
+                    self.cancel_claim_waits()
                 thread.join(_TICK_S)
         while not self._landing_lock.acquire(timeout=_SHUTDOWN_S_MAX):
             if self.connection.stopping.is_set():
                 break
 
-    def _cancel_claim_waits(self) -> None:
+    def cancel_claim_waits(self) -> None:
         with suppress(MeshError):
             self.connection.call_once("worker_recall", {}, timeout_s=1.0)
 
@@ -339,7 +339,7 @@ class Worker:
             self._fail(Unavailable(reason, hint=remedy))
         if (is_open and not was_open) or report.skip_s:
             # Otherwise this worker's idle jobs would receive the task that is about to be released.
-            self._cancel_claim_waits()
+            self.cancel_claim_waits()
         final = report
         if claim["exclusive"] and execution.was_cut_short:
             question = f"{UNKNOWN_OUTCOME}\n{_last_line(report.text)}"

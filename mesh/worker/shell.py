@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from attrs import field, frozen
+from attrs import define, field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
@@ -53,7 +53,7 @@ class ShellResult:
         return "timed out" if self.code is None else f"exited with {self.code}"
 
 
-@frozen
+@define(eq=False)
 class Shell:
     """Runs commands under a time limit, and ends whatever they leave running."""
 

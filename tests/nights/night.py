@@ -32,6 +32,7 @@ from tests.nights.nodes import Network
 from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
+from tests.nights.project import Project
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.virtual import VirtualClock, VirtualProcess
@@ -98,6 +99,7 @@ class Night:
         self.goal = Goal(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.reviews = Reviews(self)
+        self.project = Project(self)
         self.other_checks = OtherChecks(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
@@ -112,6 +114,7 @@ class Night:
         environment = {**ENVIRONMENT, "PATH": path, "HOME": str(self.folder), "TZ": "UTC"}
         with patch.dict(os.environ, environment, clear=True), Seams(self).installed():
             self._furnish()
+            self.project.furnish()
             try:
                 trio.run(self._main, clock=self._time)
             finally:
@@ -134,11 +137,12 @@ class Night:
             if self.options.has_lander:
                 arguments = self.other_checks.lander(self.options.land())
                 nursery.start_soon(self._keep_running, self.machines[0], arguments)
-            if self.reviews.is_drawn:
+            if self.reviews.is_drawn and not self.project.is_drawn:
                 nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
             for fault in self.faults:
                 nursery.start_soon(self._strike, *fault)
             nursery.start_soon(self.people.review_in_the_mesh)
+            nursery.start_soon(self.project.attend)
             if self.site is not None:
                 nursery.start_soon(self.forge.attend)
             await self.judge.watch()
@@ -146,6 +150,7 @@ class Night:
                 machine.ills["down"] += 1
                 await self.terminate(machine)
             await self.judge.audit()
+            await self.project.audit()
             nursery.cancel_scope.cancel()
 
     # -- the evening ----------------------------------------------------------------------------
@@ -189,6 +194,7 @@ class Night:
 
     async def _keep_running(self, machine, arguments):
         """Start a command, and again whenever it has ended, as a service manager would."""
+        arguments = self.project.bare(arguments)
         while True:
             while machine.ills["down"] or machine.host.calls is None:  # noqa: ASYNC110
                 await trio.sleep(1)

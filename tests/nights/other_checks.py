@@ -12,6 +12,7 @@ class OtherChecks:
     def __init__(self, night):
         self.night = night
         self.is_drawn = Random(f"{night.seed} other-checks").random() < 0.5
+        self.is_drawn &= not night.project.is_drawn
 
     def lander(self, arguments):
         """Return the arguments of `mesh land`."""
@@ -19,7 +20,8 @@ class OtherChecks:
 
     def audit(self, view):
         receipt = view["landing"] and view["landing"]["receipt"]
-        if not receipt:
+        # A change of the project's check also sets it apart from that of running tasks.
+        if not receipt or (self.night.project.is_drawn and self.night.project.change):
             return
         night, both = self.night, (f"`{OTHER}`", "`check`")
         differs = self.is_drawn and receipt["by"].startswith("lander")

@@ -47,7 +47,7 @@ class Program:
             name, self.night.agent.run
         )
         with self._scope:
-            self._code = await script(self)
+            self._code = await self.night.project.script(self, script)(self)
             self._news.set()
 
     def print(self, line):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from random import Random
 
@@ -48,7 +49,7 @@ class Reviews:
         if count:
             (program.folder / f"brief-{task.title}").touch()
 
-    async def review(self, program):
+    async def review(self, program, say=None):
         night, folder, prompt = self.night, program.folder, program.stdin.decode()
         title = program.environment["MESH_TASK_TITLE"].removeprefix("Check: ")
         key = program.machine.name, program.environment["MESH_TASK_ID"]
@@ -58,7 +59,9 @@ class Reviews:
         await night.pause(1, 10)
         # It stays unclear when it is asked again, once at most for each task.
         is_again = "## Your last message" in prompt
-        if self.random.random() < 0.35 and not (is_again and title in self._confused):
+        # Codex is asked again in its session, which this script does not have.
+        is_clear = (is_again and title in self._confused) or program.argv[0].endswith("codex")
+        if self.random.random() < 0.35 and not is_clear:
             answer = self.random.choice(_AMBIGUOUS)
             if is_again:
                 self._confused.add(title)
@@ -69,7 +72,7 @@ class Reviews:
             answer = "APPROVE: it is brief."
             self.approved.add(commit)
         night.log(key[0], f"reviewer of {title}: {answer!r}")
-        program.print(answer)
+        (say or program.print)(answer)
         return 0
 
     def _judge_prompt(self, title, folder, prompt):
@@ -81,7 +84,7 @@ class Reviews:
             if not found:
                 night.violate("a reviewer gets the result of the check", title)
             is_broken = (folder / f"{BREAKS_CHECK}{title}").exists()
-            if is_broken and "`check` passed" in outcome.partition("\n")[0]:
+            if is_broken and "check` passed" in outcome.partition("\n")[0]:
                 night.violate("work that fails its check is not reviewed as passing", title)
 
     def judge_call(self, operation, given):
@@ -94,7 +97,7 @@ class Reviews:
     def has_failed_early(self, machine, failure):
         """Whether *failure* is that of an early check, and the task's own fault."""
         task = self.night.tasks.get(failure["node"])
-        if task is None or not failure.get("reason", "").startswith(("`check`", "`setup`")):
+        if task is None or not re.match(r"`[\w/]*(check|setup)`", failure.get("reason", "")):
             return False
         own = [run for run in self.night.checks if run.machine == machine.name and run.cause]
         # The manual's limit: the machine's trouble spans both runs on the merge, and then ends.

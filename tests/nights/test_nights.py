@@ -92,3 +92,12 @@ def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, mon
     night.other_checks.is_drawn = True
     with pytest.raises(Violation, match="only a landing under another check is flagged"):
         night.run()
+
+
+@pytest.mark.full
+def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("cli.worker.following.follow_in_lander", lambda *_: None)
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
+    night.project.is_drawn, night.project.change, night.project.at_s = True, "person", 5
+    with pytest.raises(Violation, match="a landing has passed the check of the file below it"):
+        night.run()

@@ -25,7 +25,7 @@ from mesh.features.monitoring.peer_down import (
     resolve_writes,
     stale_alert_writes,
 )
-from mesh.features.reporting import paused_workers
+from mesh.features.reporting import paused_workers, setup_needed
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.worknode.text import iso
@@ -70,6 +70,7 @@ class Monitor:
         # A member that may only read has no profile.
         with suppress(Denied):
             await paused_workers.publish(self.node)
+            await setup_needed.publish(self.node)
             await publish_channels(self.node, self.settings().get("alerts", ()))
 
     async def _repeat(self, check: Check) -> None:

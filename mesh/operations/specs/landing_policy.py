@@ -31,6 +31,19 @@ POLICY_STEPS: Final = (
         is_command=False,
     ),
     Operation(
+        "landing_approvals",
+        f"{_PACKAGE}.approvals:show",
+        (
+            Argument("repository", bytes_max=256, help="Its first commit."),
+            Argument("path", required=True, bytes_max=256, help="A file that has changed."),
+            Argument("tasks", "texts", default=(), help="The ids of the tasks that changed it."),
+        ),
+        "Show which landings that changed a file a person has approved.",
+        answer="`commits`, and `proposed`, a list of `id, landed, is_approved`",
+        effect="read",
+        is_command=False,
+    ),
+    Operation(
         "lander_appoint",
         f"{_PACKAGE}.role:appoint",
         (

@@ -110,6 +110,7 @@ class Writer:
             scope = {**self._scope, "under": self._scope["under"] or self.project}
             self._issues = Issues(forge, self.label, scope) if self.label else None
             self._watcher = Watcher(evidence, self._count, self.lander.target.squash, instead_of)
+        self._watcher.squash = self.lander.target.squash
         return self._watcher
 
     def _count(self, outcome: str) -> None:

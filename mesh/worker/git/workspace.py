@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -49,6 +49,7 @@ class GitWorkspace:
         protect: The patterns of the files whose changes any lander must hold for a person.
         stacks: Whether tasks may start on prerequisites that wait to land.
         early_check: Checks work whose delivery would wait.
+        on_fetched: Called before a worktree is set up, and may change these settings.
     """
 
     repository: Repository
@@ -61,6 +62,7 @@ class GitWorkspace:
     needs_pull_request: bool = False
     stacks: bool = False
     early_check: EarlyCheck | None = None
+    on_fetched: Callable[[Client], None] = lambda _: None
     #: The tasks that could not be started here, and for how long each was last passed over.
     _skipped: dict[str, Backoff] = field(factory=dict)
     #: The ended tasks whose worktrees stay, because they hold work that no branch has.
@@ -123,6 +125,7 @@ class GitWorkspace:
         )
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
         start = plan_start(worktree, self.remote, assignment, starting_point)
+        self.on_fetched(client)
         branch = start.branch
         is_reused = worktree.is_usable()
         if self.remote is not None:

@@ -53,6 +53,8 @@ class EarlyCheck:
 
     def is_due(self, client: Client, start: StartingPoint) -> bool:
         """Whether a delivery would wait for a review, or behind a prerequisite that is held up."""
+        if self.lander.check is None:
+            return False
         if start.get("is_reviewed"):
             return True
         stacked = {other["id"] for other in start["prerequisites"] if other["is_stacked"]}
@@ -118,6 +120,8 @@ class EarlyCheck:
     def _judge(self, assignment: Assignment, merger: Merger, change: Change) -> tuple[str, bool]:
         """Return the outcome in words, and whether it is the task's fault."""
         client, target = assignment.client, self.lander.target
+        if merger.check is None or merger.check != self.lander.check:
+            raise Unavailable("the project's check has just changed")
         without, merge, place = self._merges(client, merger, change)
         judge = TargetJudge(target, merger, client)
         turn = steps.Turn(target.schedule, has_check=True, patience_s=0)

@@ -53,12 +53,16 @@ class LandingJob:
 
     Attributes:
         role: With `--via mesh`, only a job that has this lands; the others just publish.
+        before_step: Reconfigures the lander while no turn runs; returns whether it has.
+        follows_check: Its check is the project's, or will be at the next step.
         waiting: How many deliveries the last step has left in the queue.
     """
 
     lander: Lander
     role: RoleHolder | None = None
     waiting: int = 0
+    before_step: Callable[[], bool] = field(default=lambda: False, kw_only=True)
+    follows_check: bool = field(default=False, kw_only=True)
     _queue: list[str] = field(factory=list)
     _stall_deadline_s: float = 0.0
     _sweeper: BranchSweeper = field(factory=BranchSweeper)
@@ -109,7 +113,10 @@ class LandingJob:
         def warn() -> None:
             if lands and note is not None:
                 checks = self.lander.check, self.lander.delivered_checks
-                for line in other_checks.warnings(self.repository, *checks):
+                project = (
+                    None if self.follows_check else other_checks.project_check(self.repository)
+                )
+                for line in other_checks.warnings(project, *checks):
                     note(line)
 
         def upkeep() -> None:
@@ -124,9 +131,12 @@ class LandingJob:
                 (note or client.echo)(f"landing: {error.message}")
             warn()
 
+        self.before_step()
         upkeep()
         if lands:
             self.waiting = len(self.lander.land_all(client, upkeep))
+            while self.before_step():
+                self.waiting = len(self.lander.land_all(client, upkeep))
         return self.is_expecting(client)
 
     def is_expecting(self, client: Client) -> bool:

@@ -273,6 +273,10 @@ class Lander:
 
     # -- a target that failed -------------------------------------------------------------------
 
+    def look_at_target_again(self) -> None:
+        """Check the target at the next step if a failure is on record, as after a start."""
+        self._watch_at_s = None
+
     def _due_recheck(self, client: Client) -> str | None:
         """Return the target's tip, if the target has failed and is to be checked again."""
         schedule, now_s = self.target.schedule, self.shell.clock.now()

@@ -16,10 +16,9 @@ def project_check(repository: Repository) -> str | None:
 
 
 def warnings(
-    repository: Repository, check: str | None, delivered: Iterable[str | None]
+    project: str | None, check: str | None, delivered: Iterable[str | None]
 ) -> Iterator[str]:
     """Name each check of the project, and each *delivered* one, that is not *check*."""
-    project = project_check(repository)
     # A lander without a check leaves alone the deliveries that need one.
     for other in sorted({None, *(delivered if check else ())}, key=str):
         for text in differences(command_of(check), worker=other, project=project):

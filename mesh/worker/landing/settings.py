@@ -31,6 +31,19 @@ from mesh.worker.workspaces import SharedFolder
 _INTERPRETER: Final = re.compile(r"(ba|z)?sh|python[\d.]*|node|ruby|perl")
 
 
+def mergers(
+    repository: Repository, shell: Shell, check: str | None, setup: str | None
+) -> Callable[[int], Merger]:
+    """Return a lander's `open_merger`."""
+    keep = tuple(filter(None, repository.setting("mesh.keep")))
+
+    def open_merger(job: int) -> Merger:
+        worktree = Worktree(repository, check_folder(repository, job))
+        return Merger(worktree, shell, check, setup, keep)
+
+    return open_merger
+
+
 @frozen(kw_only=True)
 class GitSettings:
     """
@@ -112,12 +125,7 @@ class GitSettings:
             )
         remote = open_remote(repository, via, branch, shell, self.setup_in(repository))
         check, setup = self.check or None, self.setup_in(repository)
-        keep = tuple(filter(None, repository.setting("mesh.keep")))
-
-        def open_merger(job: int) -> Merger:
-            worktree = Worktree(repository, check_folder(repository, job))
-            return Merger(worktree, shell, check, setup, keep)
-
+        open_merger = mergers(repository, shell, check, setup)
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
         target = TargetBranch(remote, selection, self.squash, self.repair, protect=self.protect)
@@ -156,6 +164,6 @@ class GitSettings:
         workspace.stacks = self.stack
         workspace.protect = self.protect
         job = LandingJob(lander)
-        if self.check and (agent or self.stack):
+        if agent or self.stack:
             workspace.early_check = EarlyCheck(lander, to_writer is not None, job.restart_expecting)
         return workspace, job

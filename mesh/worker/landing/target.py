@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from attrs import define, field, frozen
@@ -48,6 +48,7 @@ class TargetBranch:
         selection: The arguments of `landing_queue`.
         repairs: Whether a failing target gets a repair task.
         protect: The patterns of the files whose changes wait for a person.
+        on_fetched: Gets each tip that a turn fetches. It ends the turn by raising Conflict.
         lock: Guards *schedule*.
     """
 
@@ -56,6 +57,7 @@ class TargetBranch:
     squash: bool = False
     repairs: bool = True
     protect: tuple[str, ...] = field(default=(), kw_only=True)
+    on_fetched: Callable[[Client, str], None] = field(default=lambda *_: None, kw_only=True)
     schedule: Schedule = field(factory=Schedule)
     lock: threading.Lock = field(factory=threading.Lock)
 

@@ -116,7 +116,7 @@ class TurnRunner:
                 "the task must pass a check before it is merged, but this command has none",
                 hint="pass --check COMMAND",
             )
-        tip, commit = remote.fetch(client), delivery["commit"]
+        tip, commit = self._fetch(), delivery["commit"]
         if (
             commit is not None
             and not remote.obtain(client, delivery["id"], commit)
@@ -154,6 +154,11 @@ class TurnRunner:
 
     # -- merging --------------------------------------------------------------------------------
 
+    def _fetch(self) -> str:
+        tip = self._remote.fetch(self._client)
+        self.judge.target.on_fetched(self._client, tip)
+        return tip
+
     def _claimed_ahead(self) -> list[QueuedDelivery]:
         """Read the queue again. Raises Conflict if this turn's delivery or claim is gone."""
         queue = self._client.call("landing_queue", {**self.judge.target.selection, "claimed": True})
@@ -168,7 +173,7 @@ class TurnRunner:
         # The queue first: a delivery that has left it is then in the fetched target.
         self._ahead = self._claimed_ahead()
         delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
-        tip = self._tip = self._remote.fetch(self._client)
+        tip = self._tip = self._fetch()
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
             return self._found(*landed)
         base, included = self._predict() if predict else (tip, set())

@@ -6,15 +6,23 @@ import json
 import os
 import shlex
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import frozen
+from attrs import asdict, frozen
 
 from mesh.worker.git.project_values import STATE_FILE, read_state
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
 from mesh.worker.git.repository import Repository
-from mesh.worker.project.file import FILE_BYTES_MAX, PATH, Values, literal
+from mesh.worker.project.file import (
+    FILE_BYTES_MAX,
+    PATH,
+    InvalidFile,
+    Values,
+    literal,
+    parse_leniently,
+)
 from mesh.worker.project.setting import Change, Value, as_git
 from mesh.worker.project.table import SETTINGS
 
@@ -30,10 +38,16 @@ class Accepted:
     Attributes:
         values: Those that were accepted, with the changes that have been followed since.
         commit: The target's commit up to which the file's history is accounted for.
+        waiting: The settings that are otherwise in that commit's file.
+        unknown: Describes a key in that file which this version lacks.
+        notice: The file in which a worker tells its node what waits.
     """
 
     values: Values
     commit: str | None = None
+    waiting: tuple[str, ...] = ()
+    unknown: str | None = None
+    notice: str | None = None
 
     @classmethod
     def read(cls, common: Path) -> Accepted | None:
@@ -45,14 +59,15 @@ class Accepted:
             for name, value in state["values"].items()
             if name in SETTINGS
         }
-        return cls(values, state.get("commit"))
+        waiting = tuple(state.get("waiting", ()))
+        return cls(values, state.get("commit"), waiting, state.get("unknown"), state.get("notice"))
 
     def write(self, common: Path) -> None:
         """Store this durably. The caller holds `LOCK`."""
         git = {SETTINGS[name].git_key.lower(): as_git(value) for name, value in self.values.items()}
         draft = common / f"{STATE_FILE}.new"
         with draft.open("w") as file:
-            json.dump({"values": dict(self.values), "commit": self.commit, "git": git}, file)
+            json.dump({**asdict(self), "git": git}, file)
             file.flush()
             os.fsync(file.fileno())
         draft.replace(common / STATE_FILE)
@@ -113,7 +128,18 @@ def accept(repository: Repository, values: Values, *, commit: str | None = None)
     with repository.lock(LOCK):
         earlier = Accepted.read(repository.common)
         kept = _keeping_sandbox(earlier.values if earlier else {}, values)
-        Accepted(kept, commit).write(repository.common)
+        Accepted(kept, commit, _withheld(repository, kept, commit)).write(repository.common)
+        if earlier is not None and earlier.notice is not None:
+            Path(earlier.notice).unlink(missing_ok=True)
+
+
+def _withheld(repository: Repository, values: Values, commit: str | None) -> tuple[str, ...]:
+    """Return the settings of the target's file that `--yes` has left for a person."""
+    with suppress(InvalidFile):
+        if commit is not None and (data := file_at(repository, commit)) is not None:
+            changes = differences(values, parse_leniently(data).values)
+            return tuple(change.name for change in changes if change.needs_person)
+    return ()
 
 
 def _keeping_sandbox(old: Values, new: Values) -> Values:

@@ -92,6 +92,11 @@ class CloneSettings:
         """Return a setting of the kind TEXT; None if it is empty."""
         return str(self.value(name) or "") or None
 
+    def number(self, name: str) -> float:
+        value = self.value(name)
+        assert isinstance(value, int | float), "such a setting has a default"
+        return value
+
     def entries(self, name: str) -> tuple[str, ...]:
         """Return a list, such as `models.claude.implement`."""
         return tuple(as_git(self.value(name) or ()))

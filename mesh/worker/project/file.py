@@ -212,7 +212,8 @@ def _nearest(key: _Key) -> str:
         for other in (*_KEYS, *sorted(_SECTIONS - _KEYS.keys()))
         if other[:-1] == key[:-1] and other not in _NEVER
     ]
-    return f"use one of {', '.join(known)}; if a later version has this key, upgrade mesh"
+    (nearest,) = get_close_matches(key[-1][:60], known, n=1, cutoff=0)
+    return f"the nearest is {nearest}; if a later version has this key, upgrade mesh"
 
 
 def _line(text: str, key: _Key) -> int:

@@ -20,6 +20,7 @@ from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
 from tests.mesh.worker.git.test_commands import wait_until
 from tests.mesh.worker.git.test_remote import script
+from tests.mesh.worker.project.test_bare_commands import set_up
 
 #: Runs one unit in an empty environment, again whenever it exits, until it is disabled.
 _MANAGER = """
@@ -144,3 +145,28 @@ def test_doctor_names_the_local_network_permission_of_macos(
 ) -> None:
     status = {"peers": [{"address": address, "last_error": "No route to host"}]}
     assert bool(list(diagnostics.check_local_network(status, platform))) == is_named
+
+
+def test_the_variables_that_a_service_would_lose_are_named(founded: Machine, tmp_path: Path):
+    shop = clone(make_origin(tmp_path), "shop")
+    sh(shop, "git config mesh.allowEnv 'DB_*'")
+    lost = ["ANTHROPIC_BASE_URL", "CLAUDE_CODE_USE_BEDROCK", "CLAUDE_CONFIG_DIR"]
+    lost += ["https_proxy", "DB_URL"]
+    variables = dict.fromkeys((*lost, "ANTHROPIC_API_KEY", "UNRELATED"), "v4lue")
+    words = ("service", "install", "--print", "--env", "ANTHROPIC_API_KEY", "work")
+    said = founded.run(*words, cwd=shop, **variables).stderr
+    assert [name for name in (*variables, "v4lue") if name in said] == lost
+
+
+@needs_systemd
+@pytest.mark.full
+@pytest.mark.timeout(300)
+def test_in_a_clone_that_is_set_up_the_service_is_a_bare_worker(
+    running: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    origin = make_origin(tmp_path)
+    data = running.ok("service", "install", cwd=set_up(origin), **manager)
+    assert data["command"] == "mesh work"
+    running.ok("create", "first")
+    wait_until(lambda: landed_titles(origin) == ["first"])
+    running.ok("service", "remove", "work-shop", **manager)

@@ -76,3 +76,18 @@ def test_a_file_that_nobody_has_accepted_is_not_used(founded, origin, command):
     sh(folder, f"mkdir .mesh; echo '{FILE}' > .mesh/project.toml; git add .; git commit -qm file")
     run = founded.run(command, cwd=folder)
     assert (run.returncode, "mesh setup" in run.stderr) == (2, True)
+
+
+def test_a_dry_run_shows_where_each_setting_comes_from(founded, origin):
+    folder = set_up(origin, f'{FILE}protect = ["ci/**"]')
+    sh(folder, "git config mesh.setup make; git config mesh.protect Makefile")
+    shown = founded.ok("work", "--dry-run", "--squash", cwd=folder)["settings"]
+    assert {name: shown[name]["source"] for name in ("squash", "setup", "check", "stack")} == {
+        "squash": "option",
+        "setup": "git config",
+        "check": "project file",
+        "stack": "default",
+    }
+    assert shown["protect"]["value"] == ["ci/**", "Makefile", ".mesh/project.toml"]
+    named = founded.ok("work", "--dry-run", "--agent", "codex", cwd=folder)["settings"]
+    assert (shown["target"]["value"], named["target"]["value"]) == ("main", None)
