@@ -120,11 +120,11 @@ def work(app: App, *, checks: bool, role: str | None, words: tuple[str, ...], **
         show_dry_run(app, agents.driver(app, words, model), wanted, shown)
         return 0
     connection = connect(app)
-    sandbox.start(connection, agents.agent, words)
+    sandbox.start(connection, agents.agent, words, agents.other_agents)
     model = None if role is None else _model_of(connection.call("roles", {}), role)
     is_validator = checks or ("gate", "check") in pairwise(words)
     if agents.agent:
-        driver: Driver = agents.driver(app, words, model)
+        driver: Driver = agents.driver(app, words, model, sandbox.wrap)
     else:
         words = options.with_absolute_script(words)
         driver = PlainDriver(words, {"checks": True} if is_validator else {}, agents.stall_s)

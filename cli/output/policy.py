@@ -184,6 +184,7 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     is_plain = len(attempts) == 1 and attempts[0]["outcome"] in {"running", "done"}
     if attempts and not (is_plain and attempts[0]["agent"] is None):
         lines += ["  runs", *(line for attempt in attempts for line in _attempt_lines(attempt))]
+    lines += (line for session in item.get("sessions", ()) for line in _session_lines(session))
     usage = item.get("usage")
     if usage and usage["runs"] and not (is_plain and usage["tokens"] is usage["cost_usd"] is None):
         lines.append(f"  usage     {usage_line(usage)}")
@@ -214,8 +215,15 @@ def _attempt_lines(attempt: Mapping[str, Any]) -> list[str]:
         lines.append(f"       {truncate(one_line(attempt['reason']), _REASON_CHARACTERS_MAX)}")
     if run != attempt["attempt"]:
         lines[0] += f"  (logs: --attempt {attempt['attempt']})"
-    if attempt["agent"] and attempt["agent_session"]:
-        lines.append(
-            f"       {one_line(attempt['agent'])} session {one_line(attempt['agent_session'])}"
-        )
+    session = attempt["agent_session"] and f" session {attempt['agent_session']}"
+    model = attempt["model"] and f", model {attempt['model']}"
+    if attempt["agent"] and (session or model):
+        lines.append("       " + one_line(f"{attempt['agent']}{session or ''}{model or ''}"))
     return lines
+
+
+def _session_lines(session: Mapping[str, Any]) -> list[str]:
+    name = one_line(f"{session['agent']} ({session['role']}{', confined' * session['confined']})")
+    if session["command"]:
+        return [f"  session   {name}; take it over with:", f"    {one_line(session['command'])}"]
+    return [f"  session   {name} in {one_line(session['folder'])}"] if session["folder"] else []

@@ -16,14 +16,17 @@ from attrs import fields_dict, frozen
 
 from cli.app import App
 from cli.coding_agents.mesh_command import mesh_command
+from cli.worker.model_options import fallbacks_of, models_of
 from cli.worker.setting_options import clone_settings, setting_options
 from cli.worker.shown_settings import ShownSetting, settings_text
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.goal_workspace import GoalWorkspace, goal_prompt
+from mesh.worker.agents.models import Choice, Models, Role
 from mesh.worker.agents.prompt import TEMPLATE_PATH, load_template, render
 from mesh.worker.agents.reviewing import ReviewWorkspace
+from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import is_confined
 from mesh.worker.git.workspace import GitWorkspace
@@ -42,7 +45,13 @@ _OPTIONS: Final[tuple[Callable[[Any], Any], ...]] = (
     click.option(
         "--model",
         metavar="NAME",
-        help="Have the coding agent use this model. Default: that of --role.",
+        help="Have the coding agent use this model. Default: that of --role, or the project's.",
+    ),
+    click.option(
+        "--escalate",
+        multiple=True,
+        metavar="NAME",
+        help="Move a task up to this model after a failure of its own. Repeatable.",
     ),
     click.option(
         "--prompt",
@@ -78,6 +87,8 @@ class AgentOptions:
 
     agent: str | None
     model: str | None
+    escalate: tuple[str, ...]
+    fallback: tuple[str, ...]
     prompt: Path | None
     require_verdict: bool
     stall: str | None
@@ -92,12 +103,21 @@ class AgentOptions:
     def stall_s(self) -> int | None:
         return stall_seconds(self.stall, self.agent)
 
+    @property
+    def fallbacks(self) -> tuple[Choice, ...]:
+        return fallbacks_of(self.agent, self.fallback) if self.agent else ()
+
+    @property
+    def other_agents(self) -> list[str]:
+        return Models(self.agent or "", fallbacks=self.fallbacks).agents[1:]
+
     def check(self, app: App, arguments: Sequence[str]) -> None:
         """
         Raise an error if the options of `mesh work` conflict or its program is not installed.
 
         Also warn if a known coding agent is run as a plain command, without --agent.
         """
+        self._check_models(arguments)
         if self.agent in PROFILES:
             if arguments and Path(arguments[0]).name in PROFILES:
                 raise UsageError(
@@ -134,7 +154,34 @@ class AgentOptions:
                 "grants the permissions, writes a prompt and reads the outcome"
             )
 
-    def driver(self, app: App, arguments: Sequence[str], role_model: str | None) -> AgentDriver:
+    def _check_models(self, arguments: Sequence[str]) -> None:
+        if self.agent is None and (self.escalate or "fallback" in clone_settings().typed):
+            raise UsageError(
+                "--escalate and --fallback need --agent", hint=f"add --agent {'|'.join(AGENTS)}"
+            )
+        for name in self.escalate:
+            if not name.strip() or name.startswith("-"):
+                raise UsageError(
+                    f"--escalate {name!r:.60} names no model", hint="write it as --model takes it"
+                )
+        changes_model = self.escalate or any(
+            choice.agent == self.agent and choice.model for choice in self.fallbacks
+        )
+        if changes_model and (fixed := self._fixed_model(arguments)):
+            raise UsageError(
+                f"the arguments after -- fix the model at {fixed!r:.60}, so it cannot be changed",
+                hint="name it before --, with --model",
+            )
+        for name in () if self.dry_run else self.other_agents:
+            find_program(name)
+
+    def _fixed_model(self, arguments: Sequence[str]) -> str | None:
+        launch = Launch(None, (), arguments=tuple(arguments))
+        return launch.given_model if self.agent in PROFILES else None
+
+    def driver(
+        self, app: App, arguments: Sequence[str], role_model: str | None, wrap: str | None = None
+    ) -> AgentDriver:
         """Return the `AgentDriver` that runs the chosen coding agent with extra *arguments*."""
         assert self.agent is not None
         program, *home = shlex.split(mesh_command(app))
@@ -142,11 +189,26 @@ class AgentOptions:
         server = (program, *(() if is_confined() else home), "mcp")
         if self.agent not in PROFILES:
             arguments = with_absolute_script(arguments)
-        launch = Launch(self.model or role_model, server, arguments=tuple(arguments))
+        first = self._fixed_model(arguments) or self.model or role_model
+        models = models_of(
+            self.agent,
+            clone_settings(),
+            first=first,
+            escalations=self.escalate,
+            fallbacks=self.fallbacks,
+        )
+        launch = Launch(first, server, arguments=tuple(arguments))
         template = load_template(self.prompt, Path.cwd())
         task_filter = {"respect_assignees": True, "runs_agent": True}
         return AgentDriver(
-            AGENTS[self.agent], launch, template, self.stall_s, self.require_verdict, task_filter
+            AGENTS[self.agent],
+            launch,
+            template,
+            self.stall_s,
+            self.require_verdict,
+            task_filter,
+            models=models,
+            sessions=Sessions(app.home.path.absolute(), Path.cwd(), wrap),
         )
 
     def workspace(self, tasks: Workspace, stopping: threading.Event, *, checks: bool) -> Workspace:
@@ -181,10 +243,14 @@ def show_dry_run(
 
     No task is claimed.
     """
-    profile, argv, prompt = driver.profile, driver.argv(Path.cwd()), None
+    profile, models, prompt = driver.profile, driver.models, None
     wanted = {name: value for name, value in task_filter.items() if value is not None}
     wanted |= driver.task_filter
     is_reviewer = wanted.get("checks")
+    role = Role.REVIEW if is_reviewer else Role.IMPLEMENT
+    argv = driver.argv(Path.cwd(), models.choices(role, 0)[0])
+    ladders = {str(role): models.ladder(profile.name, role) for role in Role}
+    fallbacks = list(map(str, models.fallbacks))
     trust = {"trust": wanted["trust"]} if "trust" in wanted else {}
     with suppress(HomeMissing):
         # A review's prompt needs the delivered commit, and the results of the other gates.
@@ -199,6 +265,12 @@ def show_dry_run(
         settings_text(settings),
         f"command: {shlex.join(argv)}",
         f"permissions: it may {profile.permissions}",
+        *(
+            f"models to {role}: {', then '.join(model or 'its default' for model in ladder)}"
+            for role, ladder in ladders.items()
+            if any(ladder)
+        ),
+        *([f"fallbacks: {', then '.join(fallbacks)}"] if fallbacks else []),
         no_prompt if prompt is None else f"prompt for the next task:\n\n{prompt.rstrip()}",
     ]
     data: dict[str, Any] = {
@@ -206,5 +278,5 @@ def show_dry_run(
         "command": argv,
         "permissions": profile.permissions,
     }
-    data |= {"settings": settings}
+    data |= {"settings": settings, "models": ladders, "fallbacks": fallbacks}
     app.done({**data, "prompt": prompt}, "\n".join(lines))

@@ -82,6 +82,7 @@ class SandboxOptions:
         agent: str | None = None,
         words: Sequence[str] = (),
         note: Callable[[str], None] = lambda _: None,
+        fallbacks: Sequence[str] = (),
     ) -> AbstractContextManager[None]:
         """Confine the commands that start in the block. Raises Precondition if that fails."""
         if not self.is_on:
@@ -90,19 +91,28 @@ class SandboxOptions:
         from mesh.worker.sandbox.setup import confining, open_sandbox  # noqa: PLC0415 - 30 ms
 
         login = AGENTS[agent].login if agent else None
-        sandbox = open_sandbox(home, Path.cwd(), wrap=self.wrap, login=login, words=words)
+        others = {name: AGENTS[name].login for name in fallbacks}
+        sandbox = open_sandbox(
+            home, Path.cwd(), wrap=self.wrap, login=login, words=words, other_logins=others
+        )
         if lack := sandbox.lack():
             note(lack)
         return confining(sandbox, Path.cwd())
 
     def start(
-        self, connection: Connection, agent: str | None = None, words: Sequence[str] = ()
+        self,
+        connection: Connection,
+        agent: str | None = None,
+        words: Sequence[str] = (),
+        fallbacks: Sequence[str] = (),
     ) -> None:
         """Confine a worker until the click command ends, or warn that its *agent* is unconfined."""
         context = click.get_current_context()
         if self.is_on:
             _require_confining_node(connection)
-            context.with_resource(self.enforce(connection.home, agent, words, connection.note))
+            context.with_resource(
+                self.enforce(connection.home, agent, words, connection.note, fallbacks)
+            )
             from mesh.worker.sandbox.versions import differences  # noqa: PLC0415
 
             for warning in differences(Path.cwd()):

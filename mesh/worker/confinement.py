@@ -7,11 +7,28 @@ process, so that no runner can be built without it. `mesh.worker.sandbox` implem
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+from typing import Final
 
 from attrs import frozen
+
+#: Names the folder that a `custom` agent keeps, and its place in a private home.
+STATE_VARIABLE: Final = "MESH_TASK_STATE_DIR"
+STATE_FOLDER: Final = ".mesh-state"
+
+
+@frozen
+class Resident:
+    """
+    The coding agent in a cell, which gets only that *agent*'s login.
+
+    *keeping* is given the private home, and keeps the conversation in it while the cell is open.
+    """
+
+    agent: str
+    keeping: Callable[[Path], AbstractContextManager[object]]
 
 
 @frozen
@@ -21,6 +38,7 @@ class Seat:
     session: str
     process: str
     node: str
+    resident: Resident | None = None
 
 
 class Cell:

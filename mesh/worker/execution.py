@@ -239,7 +239,7 @@ class Execution:
                 except Exception as error:  # noqa: BLE001 - the command has to be ended first
                     self._handle(Aborted(self._explain(error)))
 
-            with self._confining(checkout, log), self._checkpointing(checkout):
+            with self._confining(command, checkout, log), self._checkpointing(checkout):
                 if self._steering.turns_left:
                     self._steering.record()
                 exit_code = self._run_command(command, checkout, environment, on_output)
@@ -274,9 +274,9 @@ class Execution:
         return not self._should_terminate() and self._attempt.claim is ClaimState.HELD
 
     @contextmanager
-    def _confining(self, checkout: Checkout, log: LogWriter) -> Iterator[None]:
-        connection = self.connection
-        seat = Seat(connection.session, connection.process.text(), self.assignment.task["id"])
+    def _confining(self, command: Command, checkout: Checkout, log: LogWriter) -> Iterator[None]:
+        connection, task = self.connection, self.assignment.task["id"]
+        seat = Seat(connection.session, connection.process.text(), task, command.resident)
         rules = confinement.UNCONFINED if self.toolkit.is_trusted else confinement.current()
         with rules.cell(checkout.folder, seat) as self._cell:
             yield

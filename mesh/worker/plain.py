@@ -126,3 +126,6 @@ class PlainDriver:
         document = json.dumps({**brief_of(assignment), **assignment.task}, ensure_ascii=False)
         stdin = document.encode(errors="replace")
         return PlainRun(Command(self.argv, stdin, stall_s=self.stall_s))
+
+    def settle(self, assignment: Assignment, report: Report) -> Report:  # noqa: ARG002
+        return report

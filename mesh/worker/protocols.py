@@ -11,6 +11,7 @@ where it runs and what happens to the files afterwards. For each claimed task th
     command = run.another_turn(text)            likewise, to tell the agent something more
     report = run.finish(exit_code)              after its whole process tree has ended
     report = checkout.finish(report)            whatever the outcome
+    report = driver.settle(assignment, report)  likewise
 
 The worker owns the rest: claims, supervision, logs, masking, the spool and the circuit breaker.
 Jobs are threads that share one driver and one workspace, so per-attempt state belongs in the `Run`
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from mesh.features.agents.claim_views import WorkView
     from mesh.features.landing.changes import StartingPoint
     from mesh.worker.clock import Clock
+    from mesh.worker.confinement import Resident
     from mesh.worker.results import Caller
 
 Stream = Literal["stdout", "stderr"]
@@ -113,6 +115,7 @@ class Report:
         remark: What the worker prints after a task that is done. It is not masked.
         message: Goes into the work log if the task is not done. It is masked like *text*.
         is_judged: The run has finished, and a check has then failed through the task's own fault.
+        is_agents_fault: The coding agent or its provider could not work, while another might.
     """
 
     outcome: Outcome
@@ -126,6 +129,7 @@ class Report:
     remark: str = ""
     message: Message | None = None
     is_judged: bool = False
+    is_agents_fault: bool = False
 
 
 class Abort(Exception):
@@ -193,12 +197,14 @@ class Command:
         environment: Overrides for the worker's own variables, to which it adds `MESH_HOME`,
             `MESH_SESSION`, `MESH_TASK_*`, `PWD` and those of the checkout. None unsets a variable.
         stall_s: Fail the attempt after this long without any output.
+        resident: What a sandbox needs to know of a coding agent.
     """
 
     argv: tuple[str, ...]
     stdin: bytes = b""
     environment: Mapping[str, str | None] = field(factory=dict)
     stall_s: float | None = None
+    resident: Resident | None = None
 
 
 class Run(Protocol):
@@ -275,6 +281,9 @@ class Driver(Protocol):
         """Filters that limit a worker's claims to tasks that this kind of command can handle."""
 
     def start(self, assignment: Assignment, checkout: Checkout) -> Run: ...
+
+    def settle(self, assignment: Assignment, report: Report) -> Report:
+        """Learn how an attempt has ended, and return the report for the circuit breaker."""
 
 
 class Workspace(Protocol):

@@ -320,7 +320,7 @@ class Worker:
         """Run a task and report its outcome; return the next claim, if one came with that."""
         task, began_s = assignment.task, self._clock.now()
         execution = Execution(self.toolkit, job, assignment)
-        report = execution.run()
+        report = self.toolkit.driver.settle(assignment, execution.run())
         with self._lock:
             was_open = self.breaker.cause is not None
             report = self.breaker.record(

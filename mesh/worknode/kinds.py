@@ -86,6 +86,7 @@ _TASK: Final = (
         help="time from its creation until it expires, unless claimed",
     ),
     Field("max_duration", "register", "duration", help="an attempt that lasts longer fails"),
+    Field("rung", "register", "text", help="where on a worker's ladder of models it starts"),
     Field("breakdown", "register", "bool", help="an agent breaks it down into subtasks"),
     Field("repairs", "register", "text", help="the target branch whose check this task fixes"),
     *_sets("node", "waived"),

@@ -25,6 +25,7 @@ from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, MeshError, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
+from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, process_of, session_name
 from mesh.features.policy.plan_alerts import end_plan_alerts
@@ -81,10 +82,11 @@ async def run_reaper(node: Node) -> None:
 
 
 async def prune_local_files(node: Node) -> None:
-    """Periodically delete old attempt logs and dead workers' registrations, until cancelled."""
+    """Periodically delete old attempt logs, sessions and dead workers' registrations."""
 
     async def step() -> None:
         await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
+        await prune_sessions(node)
 
     await poll(node, "old logs", step, TIDY_S, starts_now=True)
 

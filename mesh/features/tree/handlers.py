@@ -11,6 +11,7 @@ from capability.ops import NS_PLAIN
 from crdt.text import has_conflict
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
+from mesh.features.agents.agent_sessions import SessionView, session_views
 from mesh.features.agents.assignment import name_of
 from mesh.features.agents.claim_views import WorkView, describe_obstacle, work_view
 from mesh.features.agents.live_record import with_live_fields
@@ -88,6 +89,7 @@ class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments):
     expected_s: int | None
     #: The branch on which its work must land.
     target: str | None
+    sessions: list[SessionView]
 
 
 async def _submit_if_any(context: Context, writes: Sequence[Write]) -> None:
@@ -214,6 +216,9 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         "expected_s": expected_s(replica, worknode_id) if took is None else None,
         "target": str(target.get("branch")) if isinstance(target, dict) else None,
         "files": files,
+        "sessions": session_views(
+            context.node.home.path, id_text(worknode_id), history["attempts"]
+        ),
         **levels,
         **costs,
         **history,

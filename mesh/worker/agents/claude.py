@@ -7,6 +7,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from mesh.worker.agents.conversations import Conversation
+from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.transcript import (
     AgentError,
     Launch,
@@ -57,17 +59,22 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
 
 def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     text, models = result.get("result"), result.get("modelUsage")
-    if isinstance(models, dict) and models:
-        # Unlike `usage`, this includes subagents.
-        transcript.reset_tokens()
-        for usage in models.values():
-            fresh = count(usage, "inputTokens") + count(usage, "cacheCreationInputTokens")
-            cached, output = count(usage, "cacheReadInputTokens"), count(usage, "outputTokens")
-            transcript.add_tokens(fresh=fresh, cached=cached, output=output)
-    elif "usage" in result:
+    if "usage" in result:
         transcript.reset_tokens()
         _add_usage(transcript, result["usage"])
-    transcript.cost_usd = number(result, "total_cost_usd")
+    cost_usd = number(result, "total_cost_usd")
+    if isinstance(models, dict) and models:
+        # Unlike `usage`, these include subagents, and the earlier turns of the session.
+        def total(*keys: str) -> int:
+            return sum(count(usage, key) for usage in models.values() for key in keys)
+
+        fresh, cached = (
+            total("inputTokens", "cacheCreationInputTokens"),
+            total("cacheReadInputTokens"),
+        )
+        transcript.totals = Counts(fresh, cached, total("outputTokens"), cost_usd)
+    else:
+        transcript.cost_usd = cost_usd
     denials = result.get("permission_denials")
     for denial in denials if isinstance(denials, list) else ():
         transcript.record_refusal(
@@ -167,4 +174,10 @@ PROFILE: Final = Profile(
     resume=lambda session: ["--resume", session],
     escape=lambda prompt: escape_mentions(prompt, after=r"(?<!\S)"),
     login=_LOGIN,
+    conversation=Conversation(
+        ".claude/projects",
+        # Not `memory/`, which it reads as instructions.
+        r"[^/]+/[0-9a-f-]{36}(\.jsonl|/(subagents|tool-results)/.+)",
+        lambda session: f"*/{session}*",
+    ),
 )

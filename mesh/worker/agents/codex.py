@@ -8,9 +8,12 @@ from base64 import urlsafe_b64decode
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
+from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.sessions import MCP_VARIABLES
+from mesh.worker.agents.conversations import Conversation
+from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
@@ -86,8 +89,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             cached = count(event, "usage", "cached_input_tokens")
             fresh = count(event, "usage", "input_tokens") - cached
             output = count(event, "usage", "output_tokens")
-            transcript.reset_tokens()
-            transcript.add_tokens(fresh=fresh, cached=cached, output=output)
+            transcript.totals = Counts(max(0, fresh), cached, output)
             transcript.has_ended = True
         case {"type": "turn.failed", "error": {"message": str(message)}}:
             transcript.error = AgentError(message)
@@ -109,6 +111,21 @@ def reset_time(message: str, now: datetime) -> float | None:
         moment = datetime.strptime(f"{date} {clock}", "%Y %b %d %I:%M %p").astimezone()
         return (moment + timedelta(minutes=1)).timestamp()
     return None
+
+
+def _rollout(session: str) -> str:
+    return f"*/*/*/rollout-*-{session}.jsonl*"
+
+
+def _model(folder: Path, session: str) -> str | None:
+    name = None
+    for path in folder.glob(_rollout(session)):
+        with path.open("rb") as file:
+            for line in file:
+                match parse_document(line) if b'"turn_context"' in line[:200] else None:
+                    case {"payload": {"model": str(model)}}:
+                        name = model
+    return name
 
 
 def _lent(stored: Document) -> Document:
@@ -174,4 +191,5 @@ PROFILE: Final = Profile(
     _read_event,
     resume=lambda session: ["resume", session, "-"],
     login=_LOGIN,
+    conversation=Conversation(".codex/sessions", r"[\d/]+rollout-[^/]+", _rollout, model=_model),
 )

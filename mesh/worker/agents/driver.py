@@ -1,9 +1,10 @@
-"""The driver for coding agents: it chooses the job, and starts the agent with its prompt."""
+"""The driver for coding agents: it chooses the job, the agent, its model and its session."""
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from string import Template
@@ -16,12 +17,16 @@ from mesh.core.workers import ClaimState
 from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode
 from mesh.worker.agents.jobs import Job, Work
+from mesh.worker.agents.models import Choice, Models, Purpose, Role, own_failures
+from mesh.worker.agents.outages import Outages
 from mesh.worker.agents.prompt import render
 from mesh.worker.agents.reading import ReadingCheckout
 from mesh.worker.agents.run import AgentRun
+from mesh.worker.agents.sessions import Sessions
 from mesh.worker.agents.transcript import Launch, Profile, Transcript
+from mesh.worker.confinement import Resident
 from mesh.worker.plain import brief_of
-from mesh.worker.protocols import Assignment, Checkout, Command
+from mesh.worker.protocols import Assignment, Checkout, Command, Report
 from mesh.worker.sandbox.layout import Layout
 
 #: The agents whose programs are known, by name.
@@ -35,7 +40,11 @@ AGENTS: Final = {**PROFILES, custom.PROFILE.name: custom.PROFILE}
 
 @frozen
 class AgentDriver:
-    """Builds the command and prompt that run a coding agent, such as Codex, on a task."""
+    """
+    Builds the command and prompt that run a coding agent, such as Codex, on a task.
+
+    The arguments in *launch* are for the agent of *profile*, and not for a fallback on another.
+    """
 
     profile: Profile
     launch: Launch
@@ -43,29 +52,77 @@ class AgentDriver:
     stall_s: float | None = None
     requires_verdict: bool = False
     task_filter: Mapping[str, Any] = field(factory=dict)
+    models: Models = field(kw_only=True)
+    sessions: Sessions | None = field(default=None, kw_only=True)
+    _outages: Outages = field(factory=Outages, init=False)
+    _lock: threading.Lock = field(factory=threading.Lock, init=False)
 
-    def argv(self, folder: Path) -> tuple[str, ...]:
-        """Return the command line that starts the coding agent in *folder*."""
-        launch = evolve(self.launch, git=Layout.of(folder), is_confined=confinement.is_confined())
-        return (*self.profile.argv(launch), *launch.arguments)
+    @models.default
+    def _one_model(self) -> Models:
+        name = self.profile.name
+        return Models(name, {(name, role): (self.launch.model,) for role in Role})
+
+    def argv(self, folder: Path, choice: Choice | None = None) -> tuple[str, ...]:
+        """Return the command line that starts *choice*, by default the first, in *folder*."""
+        agent, model = choice or self.models.choices(Role.IMPLEMENT, 0)[0]
+        launch = evolve(
+            self.launch,
+            model=model,
+            git=Layout.of(folder),
+            is_confined=confinement.is_confined(),
+            arguments=self.launch.arguments if agent == self.profile.name else (),
+        )
+        return (*AGENTS[agent].argv(launch), *launch.arguments)
 
     def start(self, assignment: Assignment, checkout: Checkout) -> AgentRun:
-        job, model = self._job(assignment, checkout), self.launch.model
+        client, task = assignment.client, assignment.task["id"]
+        job, purpose = self._job(assignment, checkout), Purpose(task, Role.IMPLEMENT)
+        if isinstance(checkout, ReadingCheckout):
+            purpose = checkout.purpose
+        among = self.models.choices(purpose.role, self._rung(assignment, purpose.role))
+        with self._lock:
+            choice = self._outages.choose(client.session, among, client.clock.wall())
+        profile, folder = AGENTS[choice.agent], checkout.folder
+        session = (
+            self.sessions.open(assignment, purpose, profile, folder) if self.sessions else None
+        )
         command = Command(
-            self.argv(checkout.folder),
-            self.profile.encode(job.prompt),
-            {"MESH_MODEL": model} if model else {},
+            self.argv(folder, choice),
+            profile.encode(job.prompt),
+            {**(session.environment if session else {}), **self._model_variable(choice)},
             self.stall_s,
+            Resident(choice.agent, session.keeping if session else nullcontext),
         )
-        attempt = {"node": assignment.task["id"], "attempt": assignment.attempt}
-        return AgentRun(
-            command,
-            self.profile,
-            attempt,
-            Transcript(model=model),
-            job,
-            assignment.client.clock.now,
-        )
+        attempt = {"node": task, "attempt": assignment.attempt}
+        transcript = Transcript(model=choice.model)
+        return AgentRun(command, profile, attempt, transcript, job, client.clock.now, session)
+
+    def settle(self, assignment: Assignment, report: Report) -> Report:
+        """Release the task for a fallback, if its agent could not work and another may."""
+        client = assignment.client
+        with self._lock:
+            report, news = self._outages.record(client.session, report, client.clock.wall())
+        if news is not None:
+            client.echo(news)
+        return report
+
+    def _model_variable(self, choice: Choice) -> dict[str, str | None]:
+        """That of `--role` names no model of another agent."""
+        is_set = choice.model or choice.agent != self.models.agent
+        return {"MESH_MODEL": choice.model} if is_set else {}
+
+    def _rung(self, assignment: Assignment, role: Role) -> int:
+        if not self.models.has_rungs(role):
+            return 0
+        task: Mapping[str, Any] = assignment.task
+        client, name = assignment.client, task["fields"].get("rung")
+        first = 0 if name in (None, "") else self.models.rung_named(role, name)
+        if first is None:
+            client.echo(
+                f"{task['short']}: this worker has no rung {name!r:.60}, so it starts at the "
+                "first; name a listed model, or a number from 1"
+            )
+        return (first or 0) + own_failures(client.call("show", {"node": task["id"]})["attempts"])
 
     def _job(self, assignment: Assignment, checkout: Checkout) -> Job:
         if isinstance(checkout, ReadingCheckout):

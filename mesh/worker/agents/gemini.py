@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.transcript import (
     AgentError,
     Launch,
@@ -33,7 +34,9 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
     match event:
         case {"type": "init", "session_id": str(session)}:
             transcript.session = session
-            transcript.model = model if isinstance(model := event.get("model"), str) else None
+            transcript.model = (
+                model if isinstance(model := event.get("model"), str) else transcript.model
+            )
         case {"type": "message", "role": "assistant", "content": str(text)}:
             transcript.set_answer(transcript.answer + text)
             transcript.aborted = None
@@ -43,6 +46,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "tool_use"}:
             # What it said before using a tool is not its final answer.
             transcript.set_answer("")
+            transcript.has_responded = True
         case {"type": "tool_result", "tool_id": str(call), "error": {"message": str(message)}}:
             if event["error"].get("type") in _REFUSALS or "Path not in workspace" in message:
                 transcript.record_refusal(call.partition("__")[0])
@@ -102,4 +106,7 @@ PROFILE: Final = Profile(
     escape=escape_mentions,
     hides_cut_off=True,
     login=_LOGIN,
+    conversation=Conversation(
+        ".gemini/tmp", r"[^/]+/chats/.+", lambda session: f"*/chats/session-*-{session[:8]}.json*"
+    ),
 )

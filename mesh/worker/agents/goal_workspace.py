@@ -11,6 +11,7 @@ from attrs import frozen
 
 from mesh.core.errors import Unavailable
 from mesh.worker.agents.judging import Judge, judging_prompt
+from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.planning import Breakdown, planning_prompt
 from mesh.worker.agents.prompt import fenced
 from mesh.worker.agents.reading import (
@@ -83,23 +84,24 @@ class GoalWorkspace:
             )
 
         judging = brief["planning"] and brief["planning"].get("judging")
+        purpose = Purpose(task["id"], Role.JUDGE if judging else Role.PLAN)
         try:
             commit, is_fresh = self._tip(repository, client)
             if not judging:
                 return ReadingCheckout.open(
-                    job(folder_notes(commit, self.folder)), repository, commit
+                    job(folder_notes(commit, self.folder)), purpose, repository, commit
                 )
             work = judging["subtasks"]
             missing = list(self._missing(client, repository, commit, work, is_fresh=is_fresh))
             if repository is None or commit is None:
                 judge = Judge(job(folder_notes(None, self.folder)), judging, None)
-                return ReadingCheckout.open(judge, None, None)
+                return ReadingCheckout.open(judge, purpose, None, None)
             with ExitStack() as resources:
-                worktree = resources.enter_context(throwaway(repository, commit))
+                worktree = resources.enter_context(throwaway(repository, commit, purpose.key))
                 notes = [folder_notes(commit, self.folder), *self._combine(worktree, missing)]
                 notes += self._set_up(worktree)
                 judge = Judge(job(*notes), judging, commit)
-                return ReadingCheckout(worktree.folder, judge, resources.pop_all())
+                return ReadingCheckout(worktree.folder, judge, purpose, resources.pop_all())
         except Unavailable as error:
             report = Report(Outcome.DEFERRED, error.message, retry_after_s=0, skip_s=_SKIP_S)
             raise Abort(report) from error

@@ -6,6 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
+from mesh.worker.agents import opencode_database
+from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, below, parse_document
 
@@ -105,4 +107,10 @@ PROFILE: Final = Profile(
     _read_log,
     resume=lambda session: ["--session", session],
     login=_LOGIN,
+    conversation=Conversation(
+        ".local/share/opencode",
+        opencode_database.FILES,
+        clean=opencode_database.keep_conversations,
+        model=opencode_database.model_of,
+    ),
 )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 import threading
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, closing, suppress
@@ -13,9 +12,10 @@ from attrs import field, frozen
 
 from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
+from mesh.worker.agents.models import Purpose
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import leftovers
-from mesh.worker.git.preparation import prepare, throwaway
+from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Report
@@ -26,30 +26,39 @@ _OUTPUT_CHARACTERS_MAX: Final = 500
 
 @frozen
 class ReadingCheckout:
-    """A temporary folder, and the job to be done in it; implements `Checkout`."""
+    """
+    A temporary folder, and the job to be done in it; implements `Checkout`.
+
+    Each run with the same *purpose* gets the same path, where its agent finds its session.
+    """
 
     folder: Path
     job: Job
+    purpose: Purpose
     resources: ExitStack
     environment: Mapping[str, str] = field(factory=dict)
     briefing: str = ""
 
     @classmethod
-    def open(cls, job: Job, repository: Repository | None, commit: str | None) -> ReadingCheckout:
+    def open(
+        cls, job: Job, purpose: Purpose, repository: Repository | None, commit: str | None
+    ) -> ReadingCheckout:
         """Check out *commit*; without one, the folder is empty."""
         with ExitStack() as resources:
             if repository is None or commit is None:
-                folder = Path(resources.enter_context(tempfile.TemporaryDirectory(prefix="mesh-")))
+                folder = resources.enter_context(temporary_folder("mesh-", purpose.key))
             else:
-                folder = resources.enter_context(throwaway(repository, commit)).folder
-            return cls(folder, job, resources.pop_all())
+                folder = resources.enter_context(throwaway(repository, commit, purpose.key)).folder
+            return cls(folder, job, purpose, resources.pop_all())
 
     @classmethod
     def prepared(
         cls,
         job: Callable[[str], Job],
+        purpose: Purpose,
         repository: Repository | None,
         commit: str | None,
+        *,
         stopping: threading.Event,
         setup: str | None = None,
     ) -> ReadingCheckout:
@@ -59,10 +68,10 @@ class ReadingCheckout:
         *job* gets a sentence on how that went, which is empty if there was nothing to do.
         """
         if repository is None or commit is None:
-            return cls.open(job(""), repository, commit)
+            return cls.open(job(""), purpose, repository, commit)
         settings = GitSettings.of(repository)
         with ExitStack() as resources:
-            worktree = resources.enter_context(throwaway(repository, commit))
+            worktree = resources.enter_context(throwaway(repository, commit, purpose.key))
             setup = setup or settings.setup_in(repository)
             with closing(settings.shell(stopping, repository.clock)) as shell:
                 failed = prepare(worktree, shell, setup)
@@ -70,7 +79,7 @@ class ReadingCheckout:
             if failed is not None:
                 step, output = mask(failed.command), failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
                 note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
-            return cls(worktree.folder, job(note), resources.pop_all())
+            return cls(worktree.folder, job(note), purpose, resources.pop_all())
 
     def checkpoint(self) -> None:
         pass

@@ -16,6 +16,7 @@ from mesh.core.errors import MeshError, Unavailable
 from mesh.observe.masking import Masker
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.agents.jobs import Incomplete, no_verdict
+from mesh.worker.agents.models import Purpose, Role
 from mesh.worker.agents.prompt import fenced, render, section
 from mesh.worker.agents.reading import (
     ReadingCheckout,
@@ -144,7 +145,10 @@ class ReviewWorkspace:
             prompt = render(_TEMPLATE, task, brief, notes, **sections)
             return Review(prompt, {**check, "reviewed": list(reviews)})
 
-        return ReadingCheckout.prepared(job, repository, commit, self.stopping, self.setup)
+        purpose = Purpose(info["id"], Role.REVIEW)
+        return ReadingCheckout.prepared(
+            job, purpose, repository, commit, stopping=self.stopping, setup=self.setup
+        )
 
     def _measure(self, info: GateCheck) -> list[str]:
         gates = [gate for gate in info["gates"] if is_measured(gate) or "run" in gate]

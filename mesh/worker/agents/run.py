@@ -11,6 +11,8 @@ from typing import Any, Final
 from attrs import define, evolve, field
 
 from mesh.worker.agents.jobs import Incomplete, Job, Work
+from mesh.worker.agents.metering import NOTHING, Counts, Meter
+from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
 from mesh.worker.clock import SYSTEM
 from mesh.worker.plain import LATER, REASON_CHARACTERS_MAX, OutputEnds
@@ -27,6 +29,15 @@ _LABEL_CHARACTERS_MAX: Final = 64
 _UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTALL | re.MULTILINE)
 _SENTENCE_END: Final = re.compile(r"[.!?。)\]`*\"]$")
 _REPEAT: Final = "## Your last message\n\nYou have already run once, and wrote:\n\n{answer}\n"
+#: The whole prompt follows it, since the agent may have compacted the earlier one.
+_RESUMING: Final = """\
+This conversation continues in a new attempt. What follows replaces your earlier instructions, and \
+its work log tells what has happened since. Others may have changed the files, and those that git \
+ignores may be gone, so look before you rely on them.
+
+"""
+#: A session survives these. After any other error before a response, it may be the cause.
+_PASSING: Final = (Fault.QUOTA, Fault.LOGIN, Fault.CAPACITY, Fault.NETWORK)
 
 
 @define
@@ -55,7 +66,8 @@ class AgentRun:
     """
     Parses the output of a coding agent, and derives the attempt's outcome from it.
 
-    *attempt* has the task id and attempt number under which its token usage is recorded.
+    *attempt* has the task id and attempt number under which its token usage is recorded. The run
+    continues *session* if that has an id, and leaves it for the next run.
     """
 
     command: Command
@@ -64,6 +76,15 @@ class AgentRun:
     transcript: Transcript = field(factory=Transcript)
     job: Job = field(factory=Work)
     clock: Callable[[], float] = SYSTEM.now
+    session: Session | None = None
+    #: The command line of a new session.
+    _argv: tuple[str, ...] = field(init=False)
+    #: That of this turn.
+    _prompt: str = field(init=False)
+    _meter: Meter = field(factory=Meter, init=False)
+    #: The usage of the turns before this one.
+    _used: Counts = field(default=NOTHING, init=False)
+    _is_remembered: bool = field(default=False, init=False)
     _stdout: _Lines = field(factory=_Lines, init=False)
     _stderr: _Lines = field(factory=_Lines, init=False)
     #: The end of whatever was not an event.
@@ -78,11 +99,17 @@ class AgentRun:
     _may_start_anew: bool = field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._started_s = self.clock()
+        self._started_s, self._argv, self._prompt = self.clock(), self.command.argv, self.job.prompt
+        if self.session is not None and (last := self.session.record).id is not None:
+            self.command = self._turn(_RESUMING + self.job.prompt, last.id)
+            self._meter, self._may_start_anew = Meter.restore(last.counted), True
 
     def feed(self, stream: Stream, text: str) -> None:
         transcript, reconnections = self.transcript, self.transcript.reconnections
         self._read(stream, text)
+        if not self._is_remembered:
+            # Now, since the worker may be killed.
+            self._remember()
         # The silence of an agent that reports each try may be a model that thinks.
         may_be_back = 0 < reconnections == transcript.reconnections
         if transcript.is_fatal and transcript.error is not None:
@@ -92,9 +119,7 @@ class AgentRun:
         elif self._retrying_since_s is None:
             self._retrying_since_s = self.clock()
         elif not may_be_back and self.clock() - self._retrying_since_s > (
-            RETRY_S_MAX
-            if transcript.input_tokens or transcript.has_responded
-            else FIRST_RETRY_S_MAX
+            RETRY_S_MAX if transcript.has_begun or self._used.tokens else FIRST_RETRY_S_MAX
         ):
             error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
             # Only outages and rate limits are retried.
@@ -127,7 +152,9 @@ class AgentRun:
         self._first, session = None, self.transcript.session
         if self.profile.resume is None or session is None:
             return self._turn(self._whole_prompt(self.transcript.answer))
-        command, self._may_start_anew = self._turn(text, session), True
+        # A turn that was ended before any response may have left no trace in the session.
+        prompt = text if self.transcript.has_begun else f"{self._prompt}\n{text}"
+        command, self._may_start_anew = self._turn(prompt, session), True
         return command
 
     def follow_up(self, exit_code: int) -> Command | None:
@@ -149,10 +176,11 @@ class AgentRun:
         return command
 
     def _has_lost_session(self, exit_code: int) -> bool:
-        transcript = self.transcript
-        if transcript.error is not None or transcript.has_responded or transcript.has_ended:
-            return False
-        return exit_code > 0
+        """Whether this turn's session is missing, damaged or too long."""
+        transcript, error = self.transcript, self.transcript.error
+        if error is not None and (error.is_overflow or error.fault in _PASSING):
+            return error.is_overflow
+        return exit_code >= 0 and not transcript.has_begun
 
     def _whole_prompt(self, answer: str = "") -> str:
         """Return all that the agent has been told, and its last *answer*."""
@@ -161,12 +189,44 @@ class AgentRun:
 
     def _turn(self, prompt: str, session: str | None = None) -> Command:
         """Begin a turn, in *session* or else in a new one."""
-        self.transcript = evolve(self.transcript.next_turn(), session=session)
+        last = self._charge()
+        self.transcript = Transcript(
+            session=session,
+            model=last.model,
+            refusals=[*last.refusals],
+            omits_usage=last.omits_usage,
+        )
         self._other_output, self._retrying_since_s = OutputEnds(), None
-        self._may_start_anew = False
+        self._prompt, self._may_start_anew = prompt, False
+        if session is None:
+            self._meter, self._is_remembered = Meter(), False
         more = self.profile.resume(session) if session and self.profile.resume else ()
-        argv = (*self.command.argv, *more)
-        return evolve(self.command, argv=argv, stdin=self.profile.encode(prompt))
+        return evolve(self.command, argv=(*self._argv, *more), stdin=self.profile.encode(prompt))
+
+    def _charge(self) -> Transcript:
+        """Add the usage of the turn that has ended to the run's, and return its transcript."""
+        transcript = self.transcript
+        self._used = self._used.plus(self._meter.charge(transcript.own, transcript.totals))
+        self._remember()
+        return transcript
+
+    def _remember(self) -> None:
+        """Keep this session for the next run. One without a response replaces no other."""
+        transcript = self.transcript
+        if self.session and transcript.session and (transcript.has_begun or self._is_remembered):
+            self.session.remember(transcript.session, self._meter)
+            self._is_remembered = True
+
+    def _leave_session(self) -> None:
+        session, transcript, stall_s = self.session, self.transcript, self.command.stall_s
+        if session is None:
+            return
+        if transcript.session is not None:
+            transcript.model = transcript.model or session.model(transcript.session)
+        is_silent = not (self._is_remembered or transcript.error or transcript.retrying)
+        has_hung = is_silent and stall_s is not None and self.clock() - self._started_s > stall_s
+        if has_hung or (transcript.error is not None and transcript.error.is_overflow):
+            session.forget()
 
     def _flush(self) -> None:
         self._read("stdout", "\n")
@@ -178,12 +238,15 @@ class AgentRun:
         has_no_verdict = isinstance(reading, Incomplete) and report.outcome is Outcome.DONE
         if has_no_verdict and transcript.refusals:
             report, has_no_verdict = self._refused(), False
+        self._charge()
+        self._leave_session()
+        fresh, cached, output = (count and round(count) for count in self._used[:3])
         usage = {
             **self.attempt,
-            "input_tokens": transcript.input_tokens,
-            "cached_tokens": transcript.cached_tokens,
-            "output_tokens": transcript.output_tokens,
-            "cost": transcript.cost_usd,
+            "input_tokens": fresh,
+            "cached_tokens": cached,
+            "output_tokens": output,
+            "cost": self._used.cost_usd,
             "seconds": round(self.clock() - self._started_s, 3),
             "agent": self.profile.name,
             "agent_session": transcript.session and transcript.session[:_LABEL_CHARACTERS_MAX],
@@ -202,7 +265,7 @@ class AgentRun:
                 first is None
                 or self.profile.resume is None
                 or failure.outcome is Outcome.WORKER_FAILED
-                or transcript.input_tokens != first.input_tokens
+                or transcript.has_begun
                 or self.profile.hides_cut_off
             ):
                 return failure
@@ -237,14 +300,15 @@ class AgentRun:
         if exit_code == 0 and transcript.refusals:
             return self._refused()
         if exit_code == LATER and is_plain:
-            return Report(Outcome.DEFERRED)
+            return Report(Outcome.DEFERRED, is_agents_fault=True)
         output = self._other_output.text()
         label = f"{name} exited with code {exit_code} before the end of its turn"
         if transcript.session is None and exit_code >= 0 and not is_plain:
             # It has not begun, so the cause is its login, its settings or its arguments.
             cause = match[0] if (match := _UP_TO_ERROR.match(output)) else output
             reason = f"{label}: {cause}" if cause else label
-            return Report(Outcome.WORKER_FAILED, reason, AgentError(output).fault or Fault.MACHINE)
+            fault = AgentError(output).fault or Fault.MACHINE
+            return Report(Outcome.WORKER_FAILED, reason, fault, is_agents_fault=True)
         return Report(Outcome.TASK_FAILED, f"{label}: {output}" if output else label)
 
     def _error_report(self, error: AgentError) -> Report:
@@ -252,7 +316,7 @@ class AgentRun:
         if error.fault is None and not error.is_outage:
             return Report(Outcome.TASK_FAILED, reason)
         reset_at_s = self.transcript.reset_at_s if error.fault is Fault.QUOTA else None
-        return Report(Outcome.WORKER_FAILED, reason, error.fault, reset_at_s)
+        return Report(Outcome.WORKER_FAILED, reason, error.fault, reset_at_s, is_agents_fault=True)
 
     def _refused(self) -> Report:
         tools, answer = ", ".join(self.transcript.refusals), self.transcript.answer.strip()

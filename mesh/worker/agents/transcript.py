@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from mesh.worker.agents.conversations import Conversation
+from mesh.worker.agents.metering import Counts
+from mesh.worker.confinement import STATE_FOLDER
 from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
 from mesh.worker.sandbox.logins import Login
@@ -15,6 +19,7 @@ from mesh.worker.sandbox.logins import Login
 #: Of a longer answer, the end is kept.
 ANSWER_CHARACTERS_MAX: Final = 200_000
 REFUSALS_MAX: Final = 20
+_STATE: Final = Conversation(STATE_FOLDER, ".+", clean=lambda _: None)
 
 _LOGIN: Final = re.compile(
     r"unauthori[sz]ed|authenticat|api[ _-]?key|not logged in|/login|sign in again|auth method",
@@ -35,6 +40,10 @@ _MODEL: Final = re.compile(
 _NETWORK: Final = re.compile(
     r"unable to connect|connection (?:error|refused|failed)|fetch failed|error sending request"
     r"|waiting for network",
+    re.IGNORECASE,
+)
+_TOO_LONG: Final = re.compile(
+    r"too long|context[ _]?(?:window|length|overflow)|token count.{0,40}exceeds|too large",
     re.IGNORECASE,
 )
 _STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IGNORECASE)
@@ -69,6 +78,11 @@ class AgentError:
         return (self._status or 0) >= 500 or "stream disconnected" in self.message.lower()
 
     @property
+    def is_overflow(self) -> bool:
+        """Whether the conversation has become too long for the model."""
+        return self.fault is None and bool(self._status == 413 or _TOO_LONG.search(self.message))
+
+    @property
     def _status(self) -> int | None:
         match = _STATUS.search(self.message)
         return self.status or (int(match[1]) if match else None)
@@ -77,10 +91,11 @@ class AgentError:
 @define
 class Transcript:
     """
-    A summary of a coding agent's run so far, built from its JSON events.
+    A summary of a coding agent's turn so far, built from its JSON events.
 
     Attributes:
         answer: The agent's latest message, unless it has used a tool since.
+        totals: The usage of the whole session, from agents that report that.
         aborted: Why the program stopped the model, although it reports a regular end.
         omits_usage: Whether the counts miss some requests, and so are lower bounds.
         refusals: The tools that it was not allowed to use.
@@ -99,6 +114,7 @@ class Transcript:
     cached_tokens: int | None = None
     output_tokens: int | None = None
     cost_usd: float | None = None
+    totals: Counts | None = None
     refusals: list[str] = field(factory=list)
     error: AgentError | None = None
     reset_at_s: float | None = None
@@ -112,18 +128,14 @@ class Transcript:
     aborted: str | None = None
     omits_usage: bool = False
 
-    def next_turn(self) -> Transcript:
-        """Return the transcript with which a further turn of the same session begins."""
-        return Transcript(
-            session=self.session,
-            model=self.model,
-            input_tokens=self.input_tokens,
-            cached_tokens=self.cached_tokens,
-            output_tokens=self.output_tokens,
-            cost_usd=self.cost_usd,
-            refusals=[*self.refusals],
-            omits_usage=self.omits_usage,
-        )
+    @property
+    def own(self) -> Counts:
+        return Counts(self.input_tokens, self.cached_tokens, self.output_tokens, self.cost_usd)
+
+    @property
+    def has_begun(self) -> bool:
+        """Whether the model has taken this turn's prompt."""
+        return self.has_responded or bool(self.own.tokens or self.answer.strip())
 
     def set_answer(self, text: str) -> None:
         self.answer = text[-ANSWER_CHARACTERS_MAX:]
@@ -166,6 +178,12 @@ class Launch:
         return [option, *values] if given.isdisjoint((option, *unless)) else []
 
     @property
+    def given_model(self) -> str | None:
+        """The model that the user's own arguments name."""
+        words = [part for argument in self.arguments for part in argument.split("=", 1)]
+        return next((name for option, name in pairwise(words) if option in {"--model", "-m"}), None)
+
+    @property
     def model_option(self) -> list[str]:
         return self.default("--model", self.model, unless=["-m"]) if self.model else []
 
@@ -203,6 +221,7 @@ class Profile:
         escape: Protects a prompt from syntax that the program would interpret.
         hides_cut_off: Whether its events do not tell when an answer hit the output limit.
         login: What it needs in a sandbox.
+        conversation: What a sandbox keeps of its home. By default, the folder of a `custom` agent.
     """
 
     name: str
@@ -214,6 +233,12 @@ class Profile:
     escape: Callable[[str], str] = str
     hides_cut_off: bool = False
     login: Login = field(factory=Login)
+    conversation: Conversation = _STATE
+
+    def take_over(self, session: str) -> list[str]:
+        """Return the interactive command that resumes *session*."""
+        words = self.resume(session) if self.resume else ()
+        return [self.name, *(word for word in words if word != "-")]
 
     def encode(self, prompt: str) -> bytes:
         return self.escape(prompt).encode(errors="replace")

@@ -73,7 +73,8 @@ def remove_checks(repository: Repository) -> None:
     """Remove the worktrees of checks that no longer run, except those that `mesh.keep` keeps."""
     for _, folder in _registered(repository):
         is_landers = _is_landers(folder) and not repository.setting("mesh.keep")
-        if is_landers or folder.parent.name.startswith(THROWAWAY):
+        is_throwaway = folder.parent.name.startswith(THROWAWAY)
+        if is_landers or (is_throwaway and not Worktree(repository, folder).is_taken_over()):
             locks = (LANDING_LOCK, CONFLICTS_LOCK) if is_landers else (folder.parent.name,)
             with suppress(Busy), _holding(repository, *locks):
                 Worktree(repository, folder).remove()
@@ -101,6 +102,8 @@ def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None
     folders = {*top.glob("*"), *(folder for _, folder in _registered(repository))}
     names = {path.name.removesuffix(".removed") for path in folders if path.parent == top}
     for short in sorted(set(filter(_TASK.fullmatch, names)) - kept):
+        if Worktree(repository, top / short).is_taken_over():
+            continue
         with suppress(Busy, NotFound, GitError):
             task = client.call_once("show", {"node": short})
             if task["stage"] not in _ENDED or not task["id"].startswith(short):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
+import os
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -12,6 +14,7 @@ from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.shell import Shell, ShellResult
+from mesh.worker.watchdog import delete_folder
 
 #: Starts the name of a temporary folder whose user holds the clone's lock of the same name.
 THROWAWAY: Final = "mesh-check-locked-"
@@ -29,13 +32,29 @@ def prepare(worktree: Worktree, shell: Shell, setup: str | None) -> ShellResult 
 
 
 @contextmanager
-def throwaway(repository: Repository, commit: str) -> Iterator[Worktree]:
-    """Yield a detached worktree of *commit* outside the user's checkout, and delete it after."""
+def temporary_folder(prefix: str, key: str = "") -> Iterator[Path]:
+    """Yield a new private folder. With a *key*, its path is the same each time, unless taken."""
+    folder = None
+    with suppress(FileExistsError):
+        if key:
+            digest = hashlib.sha256(os.fsencode(key)).hexdigest()[:12]
+            (path := Path(tempfile.gettempdir(), prefix + digest)).mkdir(0o700)
+            folder = path
+    folder = folder or Path(tempfile.mkdtemp(prefix=prefix))
+    try:
+        yield folder.resolve()
+    finally:
+        delete_folder(folder)
+
+
+@contextmanager
+def throwaway(repository: Repository, commit: str, key: str = "") -> Iterator[Worktree]:
+    """Yield a detached worktree of *commit* in a `temporary_folder`, and delete it after."""
     with (
-        tempfile.TemporaryDirectory(prefix=THROWAWAY, ignore_cleanup_errors=True) as folder,
-        repository.lock(Path(folder).name),
+        temporary_folder(THROWAWAY, key and f"{repository.common} {key}") as folder,
+        repository.lock(folder.name),
     ):
-        worktree = Worktree(repository, Path(folder).resolve() / repository.top.name)
+        worktree = Worktree(repository, folder / repository.top.name)
         try:
             worktree.add(commit)
             yield worktree

@@ -124,6 +124,11 @@ class GitWorkspace:
             "change_begin", {"node": task["id"], **self.begin_arguments}
         )
         worktree = Worktree.named(self.repository, task["id"][:ID_CHARACTERS])
+        if worktree.is_taken_over():
+            raise Unavailable(
+                "a person has taken over the session in its worktree",
+                hint=f"if that is over: git worktree unlock {worktree.folder}",
+            )
         start = plan_start(worktree, self.remote, assignment, starting_point)
         self.on_fetched(client)
         branch = start.branch

@@ -16,6 +16,7 @@ from typing import Final
 from attrs import frozen
 
 from mesh.core import reflog
+from mesh.storage.agent_sessions import TAKEN_OVER
 from mesh.worker.confinement import is_confined
 from mesh.worker.git import filters
 from mesh.worker.git.process import MECHANICAL, NETWORK_S_MAX, Git, GitError, Result, valid_unicode
@@ -61,6 +62,14 @@ class Worktree:
         """Whether git was killed while it created the worktree, so that no command has run here."""
         directory = self.git_directory()
         return directory is not None and (directory / "locked").exists() and not self.is_usable()
+
+    def is_taken_over(self) -> bool:
+        """Whether a person has locked the worktree, to continue an agent's session in it."""
+        directory = self.git_directory()
+        with suppress(OSError):
+            if directory is not None:
+                return (directory / "locked").read_bytes().strip() == TAKEN_OVER.encode()
+        return False
 
     def add(self, commit: str, branch: str | None = None) -> None:
         """

@@ -34,18 +34,28 @@ _AGENTS: Final = (
     ),
     Setting(
         f"models.{AGENT}.plan", Kind.SEQUENCE, Change.ACCEPT, Group.AGENTS,
-        "The model with which this agent plans and judges goals.",
+        "The ladder of models with which this agent plans goals.",
         option=False, validate=validation.model,
     ),
     Setting(
         f"models.{AGENT}.implement", Kind.SEQUENCE, Change.ACCEPT, Group.AGENTS,
-        "The model with which this agent works on tasks.",
+        "The ladder of models with which this agent works on tasks.",
         option=False, validate=validation.model,
     ),
     Setting(
         f"models.{AGENT}.review", Kind.SEQUENCE, Change.ACCEPT, Group.AGENTS,
-        "The model with which this agent reviews deliveries.",
+        "The ladder of models with which this agent reviews deliveries.",
         option=False, validate=validation.model,
+    ),
+    Setting(
+        f"models.{AGENT}.judge", Kind.SEQUENCE, Change.ACCEPT, Group.AGENTS,
+        "The ladder of models with which this agent judges goals. Default: that for planning.",
+        option=False, validate=validation.model,
+    ),
+    Setting(
+        "fallback", Kind.SEQUENCE, Change.NEVER, Group.AGENTS,
+        "Run this agent, or model, during a quota or an outage of those before it.",
+        metavar="AGENT[:MODEL]",
     ),
     Setting(
         "require-verdict", Kind.FLAG, Change.ACCEPT, Group.AGENTS,

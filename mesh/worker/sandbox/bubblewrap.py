@@ -101,7 +101,7 @@ class Bubblewrap(Sandbox):
         self, room: Room, named: Sequence[Path] = (), *, is_bare: bool = False
     ) -> list[Mount]:
         surroundings = self._bare if is_bare else self.surroundings
-        home, private, login = Path.home().resolve(), room.home, self.policy.login
+        home, private, login = Path.home().resolve(), room.home, room.policy.login
         surroundings.furnish(home=private, cache=room.cache())
         found = [*self._accounts(room), Mount(home, "write", private)]
         found.append(Mount(home / ".cache", "write", room.cache()))
@@ -141,6 +141,9 @@ class Bubblewrap(Sandbox):
             return _Cell(room, self, found, "")
         addresses, source = ports.serve(room), room.files / ports.SOCKET
         return _Cell(room, self, [*found, Mount(_PORTS, source=source)], addresses)
+
+    def _home_inside(self, room: Room) -> Path:  # noqa: ARG002
+        return Path.home()
 
     def environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
         passed = self._environment(room, full)

@@ -9,7 +9,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Final
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from mesh.core.errors import UsageError
 from mesh.worker.forge.discovery import TOKEN_VARIABLES
@@ -30,7 +30,11 @@ NAME_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 @frozen
 class Policy:
-    """What confined commands may use. Only a task's command gets *login* and *scripts*."""
+    """
+    What confined commands may use. Only a task's command gets *login* and *scripts*.
+
+    A fallback agent gets its login from *other_logins* instead.
+    """
 
     hosts: tuple[Host, ...] = ()
     variables: tuple[str, ...] = ()
@@ -39,6 +43,7 @@ class Policy:
     login: Login = field(factory=Login)
     scripts: tuple[Path, ...] = ()
     registries: tuple[Registry, ...] = ()
+    other_logins: Mapping[str, Login] = field(factory=dict)
 
     @classmethod
     def read(cls, setting: Callable[[str], Sequence[str]], top: Path, login: Login) -> Policy:
@@ -64,6 +69,9 @@ class Policy:
         listed = [word for word in words if word.lower() not in SETS]
         hosts = parse_rules([*listed, *(host for found in registries for host in found.hosts)])
         return cls(hosts, tuple(names), readable, writable, login, registries=registries)
+
+    def for_agent(self, name: str | None) -> Policy:
+        return evolve(self, login=self.other_logins.get(name or "", self.login))
 
     def rules(self, *, is_agent: bool) -> tuple[Host, ...]:
         return (*self.hosts, *self.login.rules()) if is_agent else self.hosts

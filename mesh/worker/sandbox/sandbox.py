@@ -16,7 +16,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import Precondition
 from mesh.storage.home import Home
-from mesh.worker.confinement import Cell, Confinement, Seat
+from mesh.worker.confinement import STATE_FOLDER, STATE_VARIABLE, Cell, Confinement, Seat
 from mesh.worker.git import filters
 from mesh.worker.git.process import Git
 from mesh.worker.sandbox import node_socket
@@ -53,6 +53,7 @@ class Room:
         seat: The identity of a task's command; None for any other command.
         git: The arguments, if the command is the worker's own git.
         resources: Closed with the cell.
+        policy: The sandbox's, with the login of the agent in this cell.
     """
 
     folder: Path
@@ -62,6 +63,7 @@ class Room:
     git: Sequence[str]
     proxy: Proxy
     resources: ExitStack
+    policy: Policy
     has_new_login: Callable[[], bool] = bool
 
     @property
@@ -119,11 +121,14 @@ class Sandbox(Confinement, ABC):
     unlisted: list[Host] = field(factory=list, init=False)
     _watchdog: Watchdog = field(factory=Watchdog, init=False)
     _files: Path = field(init=False)
-    _lender: Lender | None = field(init=False)
+    #: By the name of the file that each lends.
+    _lenders: dict[str, Lender] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        login = self.policy.login
-        self._lender = Lender(login, login.credentials) if login.credentials else None
+        logins = (self.policy.login, *self.policy.other_logins.values())
+        self._lenders = {
+            it.credentials.name: Lender(it, it.credentials) for it in logins if it.credentials
+        }
         self._make_folder()
 
     @property
@@ -137,9 +142,10 @@ class Sandbox(Confinement, ABC):
         return False
 
     def lack(self) -> str | None:
-        """Return what the agent will miss of its login, with the remedy; None if nothing."""
-        login = self.policy.login
-        return login.lack(login, self.policy.environment(os.environ, is_agent=True))
+        """Return what the agents will miss of their logins, with remedies; None if nothing."""
+        policies = map(self.policy.for_agent, (None, *self.policy.other_logins))
+        lacks = (p.login.lack(p.login, p.environment(os.environ, is_agent=True)) for p in policies)
+        return "\n".join(filter(None, lacks)) or None
 
     def _make_folder(self) -> None:
         # Not TMPDIR, which may be too long for the path of a socket.
@@ -188,11 +194,15 @@ class Sandbox(Confinement, ABC):
             yield self._furnish(room if seat is None else self._log_in(room))
 
     def _log_in(self, room: Room) -> Room:
-        self.policy.login.copy_settings(room.home)
-        if self._lender is None:
+        login = room.policy.login
+        login.copy_settings(room.home)
+        if room.seat and room.seat.resident:
+            room.resources.enter_context(room.seat.resident.keeping(room.home))
+        if login.credentials is None:
             return room
-        lent = room.resources.enter_context(self._lender.lending(room.home))
-        return evolve(room, has_new_login=partial(self._lender.has_replaced, lent))
+        lender = self._lenders[login.credentials.name]
+        lent = room.resources.enter_context(lender.lending(room.home))
+        return evolve(room, has_new_login=partial(lender.has_replaced, lent))
 
     @contextmanager
     def room(self, folder: Path, seat: Seat | None, git: Sequence[str] = ()) -> Iterator[Room]:
@@ -202,10 +212,11 @@ class Sandbox(Confinement, ABC):
             files = self.new_folder()
             resources.callback(delete_folder, files)
             relay = resources.enter_context(closing(Relay()))
-            proxy = Proxy(relay, self.policy.rules(is_agent=seat is not None), self.unlisted)
+            policy = self.policy.for_agent(seat.resident.agent if seat and seat.resident else None)
+            proxy = Proxy(relay, policy.rules(is_agent=seat is not None), self.unlisted)
             layout = Layout.of(folder)
             layout = layout and evolve(layout, is_users=layout.top == self.top)
-            room = Room(folder, layout, files, seat, git, proxy, resources)
+            room = Room(folder, layout, files, seat, git, proxy, resources, policy)
             if Path.home().resolve().is_relative_to(room.top):
                 raise Precondition(
                     f"a sandbox cannot run in {room.top}: your whole home would be writable",
@@ -218,7 +229,14 @@ class Sandbox(Confinement, ABC):
             yield room
 
     def _environment(self, room: Room, full: Mapping[str, str]) -> dict[str, str]:
-        return {**self.policy.environment(full, is_agent=room.seat is not None), INSIDE: "1"}
+        passed = room.policy.environment(full, is_agent=room.seat is not None)
+        if STATE_VARIABLE in passed:
+            passed[STATE_VARIABLE] = str(self._home_inside(room) / STATE_FOLDER)
+        return {**passed, INSIDE: "1"}
+
+    def _home_inside(self, room: Room) -> Path:
+        """Return the path at which a command finds its private home."""
+        return room.home
 
 
 class _Plumbing(Cell):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -34,6 +34,7 @@ def open_sandbox(
     login: Login | None,
     words: Sequence[str] = (),
     variables: Sequence[str] = (),
+    other_logins: Mapping[str, Login] | None = None,
 ) -> Sandbox:
     """Return the sandbox for commands in *folder*'s clone. Raises UsageError, Precondition."""
     git, layout = Git(folder), Layout.of(folder.resolve())
@@ -46,7 +47,7 @@ def open_sandbox(
 
     top = layout.top if layout else folder
     policy = Policy.read(setting, top, login or Login())
-    policy = evolve(policy, scripts=scripts(words))
+    policy = evolve(policy, scripts=scripts(words), other_logins=other_logins or {})
     if wrap:
         return Wrapper(policy, home, top, wrap)
     tool = ["srt" if sys.platform == "darwin" else "bubblewrap", *setting("mesh.sandboxTool")][-1]

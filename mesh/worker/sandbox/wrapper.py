@@ -45,7 +45,7 @@ class Wrapper(Sandbox):
         )
 
     def describe(self, room: Room) -> dict[str, list[str]]:
-        layout, login = room.layout, self.policy.login
+        layout, login = room.layout, room.policy.login
         seen = self.surroundings.visibility(room.top, self.policy.scripts if room.seat else ())
         read = seen.names("read")
         write = [room.top, room.cache(), room.files / "mesh", room.home, *self.policy.writable]
@@ -65,7 +65,7 @@ class Wrapper(Sandbox):
         return _Cell(room, self)
 
     def _link_settings(self, room: Room) -> None:
-        login = self.policy.login
+        login = room.policy.login
         for name in login.settings if room.seat else ():
             if login.source(name).is_dir():
                 link_into(room.home, Path(name), login.source(name).resolve())
@@ -130,7 +130,7 @@ class _Cell(RoomCell):
             "MESH_WRAP_PROXY": str(room.files / "mesh" / "proxy.sock"),
         }
         own = {k: v for k, v in os.environ.items() if k.startswith(_TOOL_VARIABLES)}
-        if room.seat is not None and self.sandbox.policy.login.credentials:
+        if room.seat is not None and room.policy.login.credentials:
             # The agent's login is in its private home, while the tool needs the real one.
             argv = ("/bin/sh", "-c", 'export HOME="$0"; exec "$@"', str(room.home), *argv)
         words = ("/bin/sh", "-c", f'{self.sandbox.prefix} "$@"', "sh", *argv)

@@ -29,7 +29,12 @@ STARTED = {"type": "thread.started", "thread_id": "one"}
 
 def test_a_turn_after_an_interruption_continues_the_session_and_decides():
     run = start("codex")
-    say(run, STARTED, {"type": "turn.failed", "error": {"message": "interrupted"}})
+    say(
+        run,
+        STARTED,
+        answer("Reading")[0],
+        {"type": "turn.failed", "error": {"message": "interrupted"}},
+    )
     run.feed("stdout", '{"type": "item.comp')
     command = run.another_turn("Use tabs")
     assert (command.argv, command.stdin) == (("codex", "resume", "one", "-"), b"Use tabs")

@@ -1,0 +1,75 @@
+"""
+Counting each token and dollar of a session once.
+
+Claude Code and Codex end a turn with the totals of their whole session. A turn that is cut short
+has no totals, and the next ones may or may not include it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from operator import add
+from typing import Final, NamedTuple
+
+from attrs import define
+
+
+class Counts(NamedTuple):
+    """Tokens and US dollars; None where the agent reports none."""
+
+    fresh: float | None = None
+    cached: float | None = None
+    output: float | None = None
+    cost_usd: float | None = None
+
+    @property
+    def tokens(self) -> float:
+        return sum(count or 0 for count in self[:3])
+
+    def plus(self, other: Counts) -> Counts:
+        return self._combine(add, other)
+
+    def at_least(self, other: Counts) -> Counts:
+        return self._combine(max, other)
+
+    def less(self, other: Counts) -> Counts:
+        pairs = zip(self, other, strict=True)
+        return Counts(*(own and max(0, own - (part or 0)) for own, part in pairs))
+
+    def _combine(self, operation: Callable[[float, float], float], other: Counts) -> Counts:
+        pairs = zip(self, other, strict=True)
+        return Counts(*(b if a is None else operation(a, b or 0) for a, b in pairs))
+
+
+NOTHING: Final = Counts()
+
+
+@define
+class Meter:
+    """What has been charged for one session: its last *totals*, and the turns *since*."""
+
+    totals: Counts = NOTHING
+    since: Counts = NOTHING
+
+    @classmethod
+    def restore(cls, stored: object) -> Meter:
+        """Return the meter whose `stored` this is; a new one for anything else."""
+        if not isinstance(stored, list) or len(stored) != 8:
+            return cls()
+        counts = [count if isinstance(count, int | float) else None for count in stored]
+        return cls(Counts(*counts[:4]), Counts(*counts[4:]))
+
+    @property
+    def stored(self) -> list[float | None]:
+        return [*self.totals, *self.since]
+
+    def charge(self, own: Counts, totals: Counts | None) -> Counts:
+        """Return the usage of a turn that has reported its *own*, and perhaps new *totals*."""
+        if totals is None:
+            self.since = self.since.plus(own)
+            return own
+        # The totals hold as much of what was charged before as leaves room for this turn.
+        bases = (self.totals.plus(self.since), self.totals)
+        base = next((b for b in bases if totals.tokens - b.tokens >= own.tokens), NOTHING)
+        self.totals, self.since = totals, NOTHING
+        return totals.less(base).at_least(own)
