@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -113,7 +113,13 @@ def _gemini(step: Text | ToolCall) -> list[Json]:
 
 
 class Model(ThreadingHTTPServer):
-    """The server; `requests` has the body of each request that took a step."""
+    """
+    The server.
+
+    Attributes:
+        requests: The body of each request that took a step; `models` has the model that it named.
+        refuse: Returns the error for a request's body, if it is to have one.
+    """
 
     request_queue_size = 128
 
@@ -122,13 +128,18 @@ class Model(ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.script: list[Step] = []
         self.requests: list[str] = []
+        self.models: list[str] = []
+        self.refuse: Callable[[str], Reject | None] = lambda _: None
 
-    def next_step(self, body: str) -> Step:
+    def next_step(self, body: str, path: str) -> Step:
+        if refusal := self.refuse(body):
+            return refusal
         if self.script and isinstance(self.script[0], Reject):
             return self.script[0]
         if '"tools":[{' not in body.replace(" ", ""):
             return Text("ok")
         self.requests.append(body)
+        self.models.append(json.loads(body).get("model", path))
         return self.script.pop(0) if self.script else Text("The script has ended.")
 
 
@@ -141,7 +152,7 @@ class Handler(BaseHTTPRequestHandler):
         if not path.endswith(("/messages", "/responses", ":streamGenerateContent")):
             self.send_error(404)
             return
-        step = self.server.next_step(body)
+        step = self.server.next_step(body, path)
         if isinstance(step, Reject):
             headers = {"Content-Type": "application/json", **step.headers}
             self._send(step.status, headers, json.dumps(step.body))

@@ -51,8 +51,8 @@ def test_an_attempt_outlasts_a_renewal_by_the_users_own_session(sandbox, provide
     provider.log_in(agent, sandbox.home)
     take_step = provider.next_step
 
-    def next_step(body):
-        step = take_step(body)
+    def next_step(body, path):
+        step = take_step(body, path)
         if not isinstance(step, Text):
             provider.issue()
             provider.log_in(agent, sandbox.home)
