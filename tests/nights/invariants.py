@@ -59,6 +59,7 @@ class Judge:
         calls = arguments["calls"] if name == "worker_finish" else [(name, arguments)]
         for operation, given in calls:
             self.night.reviews.judge_call(operation, given)
+            self.night.models.judge_call(machine, operation, given)
             if operation == "fail":
                 is_earned = (machine.name, given["node"]) in self.night.agent.at_fault
                 is_earned = is_earned or self.night.reviews.has_failed_early(machine, given)
@@ -86,6 +87,7 @@ class Judge:
     def after_call(self, machine, name, arguments, response):
         """Judge and trace a call; return whether it was a write that is worth a fault."""
         night, task = self.night, arguments.get("node", "")
+        night.models.note_reply(name, response)
         is_write = OPERATIONS[name].effect == "write"
         if name == "worker_claim" and response.get("data", {}).get("task"):
             task = response["data"]["task"]["id"]

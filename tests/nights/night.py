@@ -28,6 +28,7 @@ from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
 from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
+from tests.nights.models import Models
 from tests.nights.nodes import Network
 from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
@@ -101,6 +102,7 @@ class Night:
         self.reviews = Reviews(self)
         self.project = Project(self)
         self.other_checks = OtherChecks(self)
+        self.models = Models(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -133,7 +135,8 @@ class Night:
                 machine.host = self.network.hosts[machine.name]
             await self._leave_work()
             for machine in self.machines:
-                nursery.start_soon(self._keep_running, machine, self.options.work())
+                work = self.models.with_options(self.options.work())
+                nursery.start_soon(self._keep_running, machine, work)
             if self.options.has_lander:
                 arguments = self.other_checks.lander(self.options.land())
                 nursery.start_soon(self._keep_running, self.machines[0], arguments)
@@ -157,7 +160,7 @@ class Night:
 
     def _furnish(self):
         (self.folder / "bin").mkdir()
-        for name in ("agent", "codex", "reviewer"):
+        for name in ("agent", "claude", "codex", "reviewer"):
             (self.folder / "bin" / name).touch(0o755)
         self.git(self.folder, "init", "-q", "--bare", "-b", "main", "--template=", "origin.git")
         (self.origin / "hooks").mkdir()
@@ -188,6 +191,7 @@ class Night:
             ids[task.title], self.tasks[made["id"]] = made["id"], task
             self.log("night", str(task))
         await self.reviews.add_gates(host)
+        await self.models.name_rungs(host)
         await self.goal.state(host)
 
     # -- processes ------------------------------------------------------------------------------

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import math
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -32,10 +33,11 @@ class Program:
     _scope: trio.CancelScope = field(factory=trio.CancelScope)
     _news: object = None
     machine: object = None
+    process: object = None
 
     def start(self):
         clock = self.night.clock
-        self._news, self.machine = clock.event(), clock.process.machine
+        self._news, self.process, self.machine = clock.event(), clock.process, clock.process.machine
         # The watchdog ends it with its worker.
         clock.process.scopes.append(self._scope)
         clock.in_loop(clock.nursery.start_soon, self._run)
@@ -44,7 +46,7 @@ class Program:
     async def _run(self):
         name = Path(self.argv[-1] if self.argv[0] == "sh" else self.argv[0]).name
         script = {"check": check, "setup": setup, "reviewer": self.night.reviews.review}.get(
-            name, self.night.agent.run
+            name, partial(self.night.models.run, script=self.night.agent.run)
         )
         with self._scope:
             self._code = await self.night.project.script(self, script)(self)
@@ -131,16 +133,16 @@ class Agent:
         task = night.tasks.get(key[1])
         self.at_fault.discard(key)
         night.log(key[0], f"agent starts {key[1]}")
-        if ills["no_model"] and night.options.agent == "codex":
+        if ills["no_model"] and program.argv[0] == "codex":
             while True:
                 program.print({"type": "error", "message": "Reconnecting... waiting for network"})
                 await trio.sleep(10)
-        if ills["quota"] and night.options.agent == "codex":
+        if ills["quota"] and program.argv[0] == "codex":
             program.print(
                 {"type": "turn.failed", "error": {"message": "You've hit your usage limit."}}
             )
             return 1
-        if ills["agent_login"] and night.options.agent == "codex":
+        if ills["agent_login"] and program.argv[0] == "codex":
             message = "Your access token could not be refreshed. Please log out and sign in again."
             program.print({"type": "turn.failed", "error": {"message": message}})
             return 1
@@ -159,11 +161,7 @@ class Agent:
         return 0
 
     def _answer(self, program, text):
-        if self.night.options.agent != "codex":
-            program.print(text)
-            return
-        program.print({"type": "item.completed", "item": {"type": "agent_message", "text": text}})
-        program.print({"type": "turn.completed", "usage": {"input_tokens": 9, "output_tokens": 1}})
+        self.night.models.answer(program, text)
 
     async def _repair(self, program):
         await self.night.pause(2, 10)

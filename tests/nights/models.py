@@ -1,0 +1,216 @@
+"""Ladders of models, quotas with a fallback, and sessions that are resumed or lost."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from itertools import takewhile
+from pathlib import Path
+from random import Random
+
+from attrs import define
+
+from mesh.worker.agents.outages import PAUSE_S_MIN
+
+_TOKENS = 9
+_LOSSES = ("missing", "too long")
+
+
+@define
+class _Session:
+    """*owner* is its machine, task and folder."""
+
+    owner: tuple
+    prompts: bytes = b""
+    tokens: int = 0
+
+
+class Models:
+    """
+    Attributes:
+        ladder: The models that are named as options.
+        named: The rung that a task names, from 0, by its title.
+        quota: From when to when the first agent's ladder is refused.
+        counts: How often a run has `climbed`, `fallen back`, `resumed` or `lost` its session.
+    """
+
+    def __init__(self, night):
+        self.night, self.random = night, Random(f"{night.seed} models")
+        random, agent = self.random, night.options.agent
+        self.ladder = ["m0", "m1", "m2"][: random.choice((0, 1, 2, 3)) * bool(agent)]
+        self.named = {task.title: 1 for task in night.planned if random.random() < 0.2}
+        self.fallback = agent and random.choice((None, f"{agent}:spare", "claude"))
+        begin_s = random.uniform(0, 40)
+        self.quota = begin_s, begin_s + random.choice((0, 20, 90, math.inf))
+        self.loss_rate = random.choice((0, 0.3, 0.6))
+        self.counts, self._sessions, self._programs = Counter(), {}, {}
+        self._spent, self._recorded, self._ran = Counter(), {}, {}
+        #: The sessions that a worker knows, and the folders that an agent has written in.
+        self._resumable, self._furnished = {}, set()
+        #: By process and rung: how often it was refused, when it last ran, and the faults left.
+        self._refused = {}
+        #: The attempts that a process has last been shown, by task.
+        self._shown = {}
+        #: The session of each attempt whose latest turn has ended with an answer.
+        self._answered = {}
+
+    def with_options(self, arguments):
+        options = ["--model", self.ladder[0]] if self.ladder else []
+        options += (word for model in self.ladder[1:] for word in ("--escalate", model))
+        options += ("--fallback", self.fallback) * bool(self.fallback)
+        return [arguments[0], *options, *arguments[1:]]
+
+    async def name_rungs(self, host):
+        for key, task in self.night.tasks.items() if len(self.ladder) > 1 else ():
+            if task.title in self.named:
+                name = self.random.choice(("2", "m1"))
+                await host.do("update", node=key, set=[["rung", name]])
+
+    async def run(self, program, script):
+        """Play the agent's program and its provider around the model's *script*."""
+        if not self.night.options.agent:
+            return await script(program)
+        agent, model = _choice(program)
+        task, self._ran[_attempt(program)] = _attempt(program)[1], model
+        self._answered = {
+            key: it for key, it in self._answered.items() if key[:2] != _attempt(program)[:2]
+        }
+        if agent == "claude" or model == "spare":
+            self._judge_fallback(program)
+        else:
+            self._judge_rung(program, task, model)
+            if self._is_refused(program, agent, model):
+                return 75 if agent == "custom" else 1
+        if agent == "custom":
+            self._use_folder(program, task)
+        elif not self._open_session(program, agent, task):
+            return 1
+        return await script(program)
+
+    def answer(self, program, text):
+        agent = _choice(program)[0]
+        if agent == "custom":
+            program.print(text)
+            return
+        key = self._answered[_attempt(program)] = self._programs[program]
+        session = self._sessions[key]
+        session.tokens += _TOKENS
+        self._spent[session.owner[1]] += _TOKENS
+        if agent == "claude":
+            usage = {"modelUsage": {"any": {"inputTokens": session.tokens}}}
+            program.print({"type": "result", "result": text, **usage})
+            return
+        program.print({"type": "item.completed", "item": {"type": "agent_message", "text": text}})
+        program.print({"type": "turn.completed", "usage": {"input_tokens": session.tokens}})
+
+    # -- models ---------------------------------------------------------------------------------
+
+    def _judge_rung(self, program, task, model):
+        night = self.night
+        if len(self.ladder) < 2 or task not in night.tasks:
+            if model not in (self.ladder or [None]):
+                night.violate("only a listed model runs", str(model))
+            return
+        attempts = self._shown.get((program.process, task), ())
+        first = self.named.get(night.tasks[task].title, 0)
+        outcomes = (attempt["outcome"] for attempt in reversed(attempts))
+        since = takewhile(lambda outcome: outcome not in {"done", "delivered"}, outcomes)
+        due = first + sum(outcome in {"failed", "rejected"} for outcome in since)
+        self.counts["climbed"] += due > first
+        if model != self.ladder[min(due, len(self.ladder) - 1)]:
+            night.violate("each failure of its own moves a task up one rung", f"{task}: {model}")
+
+    def _is_refused(self, program, agent, model):
+        night, ills = self.night, program.machine.ills
+        is_over = bool(self.fallback) and self.quota[0] <= night.clock.now() < self.quota[1]
+        is_ill = agent == "codex" and (ills["quota"] or ills["no_model"])
+        key = program.process, model
+        count = self._refused.get(key, (0,))[0] + bool(is_over or is_ill)
+        self._refused[key] = count, night.clock.now(), night.faults_left
+        if is_over:
+            night.log(program.machine.name, f"the quota of {agent} {model} is used up")
+            program.print({"type": "turn.failed", "error": {"message": "usage limit reached"}})
+        return is_over
+
+    def _judge_fallback(self, program):
+        self.counts["fallen back"] += 1
+        night, now_s = self.night, self.night.clock.now()
+        tries = [it for (process, _), it in self._refused.items() if process is program.process]
+        # A fault can hold back the end of the attempt that was refused.
+        if not any(
+            count and (had_faults or now_s < last_s + PAUSE_S_MIN * 2 ** (count - 1) + 30)
+            for count, last_s, had_faults in tries
+        ):
+            night.violate("a fallback runs only while the first choice is down", str(tries))
+
+    # -- sessions -------------------------------------------------------------------------------
+
+    def _use_folder(self, program, task):
+        folder = Path(program.environment["MESH_TASK_STATE_DIR"])
+        # A goal has one folder for its planner and one for its judge.
+        key = program.machine.name, task, task in self.night.tasks or folder
+        if [path.name for path in folder.iterdir()] != [task] * (key in self._furnished):
+            self.night.violate("a custom agent's folder lasts, and is its task's alone", task)
+        (folder / task).touch()
+        self._furnished.add(key)
+
+    def _open_session(self, program, agent, task):
+        night, argv, name = self.night, program.argv, program.machine.name
+        owner = name, task, program.folder
+        key = argv[-2] if "resume" in argv else argv[-1] if "--resume" in argv else None
+        due = self._resumable.pop((name, task, agent), None)
+        if due not in (None, key) and task in night.tasks:
+            night.violate("a later run on the same machine resumes its session", task)
+        if key is None:
+            self._sessions[key := f"s{len(self._sessions)}"] = _Session(owner)
+        elif self._sessions[key].owner != owner:
+            night.violate("a session stays with its task and role", f"{task}: {key}")
+        elif self.random.random() < self.loss_rate:
+            self._lose(program, agent, key)
+            return False
+        else:
+            self.counts["resumed"] += 1
+            night.log(name, f"resumes the session {key}")
+        self._programs[program], session = key, self._sessions[key]
+        # A whole prompt replaces the earlier ones. Anything less adds to them.
+        if b"## How to finish" not in program.stdin:
+            program.stdin = session.prompts + program.stdin
+        session.prompts = program.stdin
+        program.print({"type": "thread.started", "thread_id": key, "session_id": key})
+        return True
+
+    def _lose(self, program, agent, key):
+        self.counts["lost"] += 1
+        loss, message = self.random.choice(_LOSSES), "Prompt is too long"
+        self.night.log(program.machine.name, f"the session {key} is {loss}")
+        if loss == "too long" and agent == "claude":
+            program.print({"type": "result", "is_error": True, "result": message})
+        elif loss == "too long":
+            program.print({"type": "turn.failed", "error": {"message": message}})
+
+    def note_reply(self, operation, response):
+        if operation == "show" and "attempts" in (task := response.get("data", {})):
+            self._shown[self.night.clock.process, task["id"]] = task["attempts"]
+
+    def judge_call(self, machine, operation, given):
+        key = machine.name, given.get("node"), given.get("attempt")
+        if operation != "usage_record" or key not in self._ran:
+            return
+        night, task, tokens = self.night, given["node"], given.get("input_tokens") or 0
+        if given.get("model") != self._ran[key]:
+            night.violate("each run records its model", f"{task}: {given.get('model')}")
+        self._recorded[key] = tokens
+        if sum(n for other, n in self._recorded.items() if other[1] == task) > self._spent[task]:
+            night.violate("usage is counted once", task)
+        if tokens and key in self._answered:
+            self._resumable[machine.name, task, given["agent"]] = self._answered.pop(key)
+
+
+def _choice(program):
+    name = Path(program.argv[0]).name
+    return name if name in {"claude", "codex"} else "custom", program.environment.get("MESH_MODEL")
+
+
+def _attempt(program):
+    task, attempt = (program.environment[f"MESH_TASK_{name}"] for name in ("ID", "ATTEMPT"))
+    return program.machine.name, task, int(attempt)
