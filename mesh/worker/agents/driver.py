@@ -54,8 +54,9 @@ class AgentDriver:
     task_filter: Mapping[str, Any] = field(factory=dict)
     models: Models = field(kw_only=True)
     sessions: Sessions | None = field(default=None, kw_only=True)
-    _outages: Outages = field(factory=Outages, init=False)
-    _lock: threading.Lock = field(factory=threading.Lock, init=False)
+    #: A copy with other settings shares these.
+    _outages: Outages = field(factory=Outages, kw_only=True)
+    _lock: threading.Lock = field(factory=threading.Lock, kw_only=True)
 
     @models.default
     def _one_model(self) -> Models:
