@@ -285,7 +285,19 @@ def close(data: dict[str, Any]) -> str:
 
 
 def reopen(data: dict[str, Any]) -> str:
-    return confirmation("reopened", data)
+    lines = [confirmation("reopened", data)]
+    if revert := data.get("revert"):
+        lines += [
+            f"  it runs again once {short(revert)}  {truncate(revert['title'], 50)}  has landed",
+            f"  to drop it instead: mesh cancel {short(data)}",
+        ]
+    if dependants := data.get("dependants"):
+        lines.append("these tasks built on it, and may need a revert too:")
+        lines += [
+            f"  {short(task)}  {task['stage']:<8}  {truncate(task['title'], 56)}"
+            for task in dependants
+        ]
+    return "\n".join(lines)
 
 
 def cancel(data: dict[str, Any]) -> str:

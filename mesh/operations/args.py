@@ -687,6 +687,14 @@ class LandingReopenArgs(TypedDict):
     commit: str
 
 
+class LandingRevertsArgs(TypedDict):
+    branch: str
+    repository: str | None
+    via: str | None
+    instead_of: str | None
+    under: str | None
+
+
 class LandingSyncArgs(TypedDict):
     timeout: float
 
@@ -1008,6 +1016,7 @@ class RenewArgs(TypedDict):
 class ReopenArgs(TypedDict):
     node: str
     reason: str | None
+    revert: bool
 
 
 class ReportArgs(TypedDict):

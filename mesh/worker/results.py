@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.last_landing import LastLanding
     from mesh.features.landing.pull_request_steps import ForgeTask, PullRequestBrief
     from mesh.features.landing.queue import QueuedDelivery
+    from mesh.features.landing.reverts import DueRevert
     from mesh.features.landing.role import Advanced, EarlierLanding, RoleView
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
@@ -103,6 +104,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["landing_credits"], args: Args, /, *, timeout_s: float = ...
     ) -> Credits: ...
+    @overload
+    def __call__(
+        self, op: Literal["landing_reverts"], args: Args, /, *, timeout_s: float = ...
+    ) -> list[DueRevert]: ...
     @overload
     def __call__(
         self, op: Literal["landing_hold"], args: Args, /, *, timeout_s: float = ...

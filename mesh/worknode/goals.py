@@ -4,23 +4,22 @@ Goals as stored in the tree: tasks that an agent breaks down into subtasks, inst
 A breakdown is a delivery that lists paused subtasks and has no commit. The decision on it is a
 register in the PLAN namespace, so a member that may only work cannot approve one.
 
-A judged goal has a *marker*: an item below it that blocks it for nodes of version 0.3.0, which
-would complete the goal without a verdict. Later versions ignore what a marker blocks.
+A judged goal has a marker (`mesh.worknode.markers`).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
 from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import frozen
-from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.core.writes import SetRegister, Write
 from mesh.worknode.gates import lineage
 from mesh.worknode.record import Worknode
-from mesh.worknode.store import STATUS, Store
-from mesh.worknode.text import Json, id_bytes, node_value, to_json
+from mesh.worknode.store import Store
+from mesh.worknode.text import Json, id_bytes, to_json
 
 #: The field that makes a task a goal, and the register of the latest decision on its breakdown.
 BREAKDOWN: Final = "breakdown"
@@ -31,9 +30,6 @@ COMPLETED_BY: Final = "_completed_breakdown"
 JUDGE: Final = "_judge"
 #: The latest verdict on a goal: a judge's in the plain namespace, and a person's in that of PLAN.
 JUDGEMENT: Final = "_judgement"
-#: The kind and origin key of a marker. The key is not valid UTF-8, so no `--key` can produce it.
-MARKER_KIND: Final = "judgement"
-_MARKER_KEY: Final = b"\xffjudgement"
 
 
 @frozen
@@ -96,19 +92,3 @@ def is_judged(store: Store, item: WorknodeId) -> bool:
             if isinstance(cell, RegisterCell) and isinstance(cell.value, bool):
                 return cell.value
     return False
-
-
-def marker_writes(store: Store, goal: WorknodeId, *, is_wanted: bool) -> list[Write]:
-    """Return the writes that set or lift the marker of *goal*; none if it is as wanted."""
-    marker = worknode_id(goal, CLASS_SHARED, _MARKER_KEY)
-    status = SetRegister(marker, *STATUS, "active" if is_wanted else "closed")
-    if store.exists(marker):
-        cell = store.cell(marker, (*STATUS, REGISTER))
-        return [] if isinstance(cell, RegisterCell) and cell.value == status.value else [status]
-    creation: list[Write] = [
-        Create(goal, MARKER_KIND, shared_key=_MARKER_KEY),
-        SetRegister(marker, NS_PLAIN, "title", "This goal ends with a judgement"),
-        AddToSet(marker, NS_PLAIN, "blocks", node_value(goal)),
-        status,
-    ]
-    return creation if is_wanted else []

@@ -28,7 +28,8 @@ from mesh.worknode.delivery import QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import gate_cells
-from mesh.worknode.goals import MARKER_KIND, is_goal
+from mesh.worknode.goals import is_goal
+from mesh.worknode.markers import MARKER_KINDS
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
@@ -182,7 +183,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         due_ms=_instant(cells, "due"),
         needs=_others(_nodes(cells, "depends_on"), node),
         waived=_nodes(cells, "waived"),
-        blocks=_NO_NODES if kind == MARKER_KIND else _others(_nodes(cells, "blocks"), node),
+        blocks=_NO_NODES if kind in MARKER_KINDS else _others(_nodes(cells, "blocks"), node),
         skills=_texts(cells, "skills"),
         region=_region(cells),
         holder=task_state.holder,

@@ -121,6 +121,7 @@ class Judge:
         while (
             night.faults_left
             or night.goal.is_open
+            or night.reverts.is_open
             or any(it["stage"] not in _ENDED for it in self.shown.values())
         ):
             await trio.sleep(5)
@@ -195,6 +196,7 @@ class Judge:
         is_mesh = night.options.route == "mesh"
         where, tip = (night.machines[0].clone, "mesh/main") if is_mesh else (night.origin, "main")
         landings = self._landings(where, tip)
+        night.reverts.audit(where, tip)
         files = night.git(where, "ls-tree", "--name-only", tip).split()
         lines = night.git(where, "cat-file", "blob", f"{tip}:shared").split()
         for task, view in self.shown.items():
@@ -223,7 +225,10 @@ class Judge:
             commit, tree, *tasks = line.split()
             if night.forge and commit in night.forge.merges:
                 landings[ids.get(night.forge.merges[commit])] += 1
-            elif commit not in night.people.own_commits:
+            elif commit not in {
+                *night.people.own_commits,
+                *(night.site.rebased if night.site else ()),
+            }:
                 self._require(len(tasks) == 1, "each landing names its task", line)
                 self._require(tree in passed, "only a tree that has passed lands", line)
                 landings.update(tasks)

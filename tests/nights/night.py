@@ -34,6 +34,7 @@ from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
 from tests.nights.project import Project
+from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.virtual import VirtualClock, VirtualProcess
@@ -103,6 +104,7 @@ class Night:
         self.project = Project(self)
         self.other_checks = OtherChecks(self)
         self.models = Models(self)
+        self.reverts = Reverts(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -146,6 +148,7 @@ class Night:
                 nursery.start_soon(self._strike, *fault)
             nursery.start_soon(self.people.review_in_the_mesh)
             nursery.start_soon(self.project.attend)
+            nursery.start_soon(self.reverts.attend)
             if self.site is not None:
                 nursery.start_soon(self.forge.attend)
             await self.judge.watch()
@@ -193,6 +196,7 @@ class Night:
         await self.reviews.add_gates(host)
         await self.models.name_rungs(host)
         await self.goal.state(host)
+        await self.reverts.state(host)
 
     # -- processes ------------------------------------------------------------------------------
 

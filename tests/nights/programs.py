@@ -149,7 +149,7 @@ class Agent:
         if ills["hung_agent"]:
             self.at_fault.add(key)
             await trio.sleep_forever()
-        if (answer := await night.goal.answer(program)) is not None:
+        if answer := await night.goal.answer(program) or await night.reverts.answer(program):
             self._answer(program, answer)
             return 0
         await (self._work(program, task) if task else self._repair(program))

@@ -27,6 +27,7 @@ from mesh.features.landing.records import (
     target_write,
     text_in,
 )
+from mesh.features.landing.revert_records import Reverted, reverted
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of
 from mesh.features.tasks.change import CHANGE
@@ -76,6 +77,7 @@ class StartingPoint(TypedDict):
         waits_for: A task that an earlier attempt was stacked on, and that has been returned since.
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
+        reverted: Its latest landing has been taken back.
     """
 
     branch: str | None
@@ -86,6 +88,7 @@ class StartingPoint(TypedDict):
     waits_for: str | None
     is_refused: bool
     is_reviewed: bool
+    reverted: Reverted | None
     pull_request: PullRequestRecord | None
 
 
@@ -137,6 +140,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "waits_for": next((short_id(replica, other) for other in awaited), None),
         "is_refused": _is_refused(context, task_id),
         "is_reviewed": bool(gates_of(context, task_id)),
+        "reverted": reverted(replica, task_id),
         "pull_request": record_of(replica, task_id),
     }
 

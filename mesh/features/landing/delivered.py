@@ -7,10 +7,13 @@ from typing import TypedDict
 from capability.ids import WorknodeId
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.records import change_of, commit_in, landing_of, texts_in
+from mesh.features.landing.revert_records import latest_revert, reverted
 from mesh.features.policy.plans import LISTED_MAX, first_violation, plans_over
+from mesh.features.tasks.returns import returns_of
 from mesh.features.tasks.stacking import layers_of
 from mesh.operations.args import ChangeCheckArgs
 from mesh.operations.context import Context
+from mesh.replica.replica import Replica
 from mesh.worknode.delivery import Delivery
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.resolve import resolve
@@ -25,7 +28,8 @@ class DeliveredChange(TypedDict):
     Attributes:
         bases: Empty if no worker recorded any.
         after: The prerequisites that must land first.
-        stale: Why it must be returned, if a prerequisite that it is stacked on will not land.
+        stale: Why it must be returned, if a prerequisite that it is stacked on will not land,
+            or if it has lost the work that was reverted.
         is_reviewed: A gate has approved its patch.
     """
 
@@ -46,7 +50,9 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
     now_ms, awaited = node.now().wall_ms, node.tasks.prerequisites(task_id)
     stages = {id_text(other): node.tasks.stage(other, now_ms) for other in awaited}
     after = {other for other, stage in stages.items() if stage in {Stage.REVIEW, Stage.LANDING}}
-    stale = None
+    # Without this, it might land on a target from which its prerequisite has been taken.
+    after.update(id_text(other) for other in awaited if latest_revert(node.replica, other))
+    stale = _lost_work(node.replica, task_id, delivery)
     for layer in layers_of(context, task_id):
         if layer.attempt != delivery.attempt:
             continue
@@ -64,6 +70,19 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
         "stale": stale,
         "is_reviewed": bool(document.get("needs")),
     }
+
+
+def _lost_work(replica: Replica, task_id: WorknodeId, delivery: Delivery) -> str | None:
+    """Return why the first empty delivery after a revert goes back: git's trap, most likely."""
+    change, undone = change_of(replica, task_id), reverted(replica, task_id)
+    if undone is None or change is None or change["commit"] not in change["bases"]:
+        return None
+    reason = (
+        f"it changes nothing, although its earlier change was reverted in {undone['commit'][:12]}; "
+        "make the change again, unless none is wanted"
+    )
+    is_known = any(other["reason"].endswith(reason) for other in returns_of(replica, task_id))
+    return None if is_known or delivery.document.get("commit") != change["commit"] else reason
 
 
 def _has_landed(context: Context, task: str) -> bool:

@@ -22,7 +22,7 @@ from mesh.worknode.delivery import Delivery, reopened_hlc
 from mesh.worknode.text import Json, from_json
 
 ISSUE: Final = "_issue"
-_RECORD: Final = "_pull_request"
+RECORD: Final = "_pull_request"
 _URL: Final = re.compile(r"https?://[!-~]{1,2000}")
 
 
@@ -97,7 +97,7 @@ class IssueLink(TypedDict):
 
 def _stored(replica: Replica, task_id: WorknodeId) -> Mapping[str, Json]:
     """Return the record, unless the task was completed and reopened after it."""
-    stored = mapping_at(replica, task_id, _RECORD)
+    stored = mapping_at(replica, task_id, RECORD)
     is_current = stored and stored.get("round") == reopened_hlc(replica.store.task_state(task_id))
     return stored if is_current else {}
 
@@ -161,7 +161,7 @@ def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Js
         value["head_at_ms"] = now_ms
     if value.get("has_turn") and not stored.get("has_turn"):
         value["turn_at_ms"] = now_ms
-    return SetRegister(task_id, NS_PLAIN, _RECORD, from_json(value))
+    return SetRegister(task_id, NS_PLAIN, RECORD, from_json(value))
 
 
 def is_proposed(replica: Replica, task_id: WorknodeId, delivery: Delivery | None) -> bool:

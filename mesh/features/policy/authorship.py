@@ -143,6 +143,11 @@ def reviewer_writes(task: WorknodeId, logins: Sequence[str]) -> list[Write]:
     return [Append(task, NS_COMMENT, _REVIEWERS, login or UNKNOWN_AUTHOR) for login in logins]
 
 
+def source_write(item: WorknodeId, task: WorknodeId) -> Write:
+    """Return the write after which *item* is trusted only if *task* is."""
+    return Append(item, NS_COMMENT, _SOURCES, node_value(task))
+
+
 def sources_of(replica: Replica, item: WorknodeId) -> list[WorknodeId]:
     """Return the trigger that created an item, and the tasks whose agents have written in it."""
     values = [value for _, _, value in log(replica, item, NS_COMMENT, _SOURCES)]
@@ -173,7 +178,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     if not held or not permission_filter(context, COMMENT)(held[0]):
         return ()
     return [
-        Append(item, NS_COMMENT, _SOURCES, node_value(task))
+        source_write(item, task)
         for item in sorted(items.difference(held))
         for task in held
         if task not in sources_of(replica, item)

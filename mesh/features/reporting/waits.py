@@ -15,6 +15,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
+from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
 from mesh.features.policy.budgets import warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
@@ -23,7 +24,7 @@ from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
-from mesh.features.tasks.eligibility import over_budget
+from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.operations.context import Context
@@ -47,6 +48,11 @@ KINDS: Final = {
     "judge": (
         "waiting for a judge",
         "run mesh work --agent NAME, or decide: mesh review {task} --approve or --reject",
+    ),
+    "revert": ("waiting for a lander", "in a clone, run mesh land, or see why the lander fails"),
+    "revert_returned": (
+        "waiting for an agent",
+        "in a clone, run: mesh work --agent NAME --land BRANCH",
     ),
     "not_met": ("not met", "see mesh review {task}, then add --approve or --reject"),
     "follow_up": (
@@ -116,7 +122,7 @@ class Waits:
         if stage is Stage.READY:
             over = over_budget(self._context, task)
             spent = self._spent(over.on[0]) if over else None
-            return spent or next(iter(self.workers), None) or self._unplanned(task)
+            return spent or next(iter(self.workers), None) or self._untaken(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -163,6 +169,16 @@ class Waits:
         if spending.budget.period_s:
             hint = f"wait for earlier runs to leave its period, or {hint}"
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
+
+    def _untaken(self, task: WorknodeId) -> Found | None:
+        """Explain a ready task that only some workers take."""
+        row, now_ms = self._context.node.tasks.row(task), self._context.node.now().wall_ms
+        if row is None or original_of(self._replica, task) is None:
+            return self._unplanned(task)
+        code, why = "revert_returned", "it has come back, and no agent has taken it"
+        if is_unprepared_revert(self._replica, task):
+            code, why = "revert", "no lander has made its commit"
+        return self._own(code, task, why, needs_person=now_ms - row.since_ms > LASTING_MS)
 
     def _unplanned(self, task: WorknodeId) -> Found | None:
         row = self._context.node.tasks.row(task)

@@ -31,6 +31,8 @@ from mesh.features.tasks.returns import turn_obstacle
 from mesh.features.tasks.trust import Trust
 from mesh.operations.context import Context
 from mesh.operations.specs import OPERATIONS
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import Obstacle, WaitReason
@@ -51,7 +53,8 @@ class TaskFilter:
             own setting for this.
         repository: The first commit of the caller's git repository, if it is in one.
         runs_agent: Whether the caller runs a coding agent, and so can plan and review.
-        repairs: Whether an agent also takes the repair tasks that landers create.
+        repairs: Whether an agent also takes the repair tasks that landers create, and the
+            reverts that they return.
         stack: A target on whose waiting deliveries the caller may stack a task.
         trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
@@ -91,8 +94,17 @@ class TaskFilter:
 REPOSITORY: Final = "_repository"
 #: The register that marks a repair task which a lander created.
 REPAIR: Final = "_repair"
+#: The register with the landing that a task takes back.
+REVERT: Final = "_revert"
 ALL_TASKS: Final = TaskFilter()
 _TaskPredicate = Callable[[WorknodeId], bool]
+
+
+def is_unprepared_revert(replica: Replica, task_id: WorknodeId) -> bool:
+    """Return whether a task is a revert whose first commit a lander has yet to deliver."""
+    fields = read_fields(replica, task_id)
+    is_revert = fields.register(NS_PLAIN, REVERT) is not None
+    return is_revert and not fields.members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
 
 
 def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
@@ -219,14 +231,15 @@ class Eligibility:
         )
 
     def _repair(self, task_id: WorknodeId) -> Obstacle | None:
-        # A plain command does one kind of work, and would take the repair for more of the same.
-        if (
-            self.task_filter.repairs
-            or not read_fields(self.context.node.replica, task_id).register(NS_PLAIN, REPAIR)
-            or not is_agent(self.context)
-        ):
+        fields = read_fields(self.context.node.replica, task_id)
+        mark = next((name for name in (REPAIR, REVERT) if fields.register(NS_PLAIN, name)), None)
+        if mark == REVERT and is_unprepared_revert(self.context.node.replica, task_id):
+            return Obstacle(WaitReason.ROLE, "is a revert, whose commit a lander makes")
+        # A plain command does one kind of work, and would take these for more of the same.
+        if mark is None or self.task_filter.repairs or not is_agent(self.context):
             return None
-        return Obstacle(WaitReason.ROLE, "is a repair, for people and `mesh work --agent --land`")
+        why = f"is a {mark.lstrip('_')}, for people and `mesh work --agent --land`"
+        return Obstacle(WaitReason.ROLE, why)
 
     def _phase(self, task_id: WorknodeId) -> Obstacle | None:
         replica = self.context.node.replica

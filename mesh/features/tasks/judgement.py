@@ -45,8 +45,8 @@ from mesh.worknode.goals import (
     completed_write,
     is_goal,
     is_judged,
-    marker_writes,
 )
+from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -350,7 +350,7 @@ async def set_judge(context: Context, args: BreakdownJudgeArgs) -> ApprovalSetti
 
 async def update_marker(node: Node, goal: WorknodeId) -> None:
     store = node.replica.store
-    writes = marker_writes(store, goal, is_wanted=is_judged(store, goal))
+    writes = marker_writes(store, goal, OF_GOAL, is_wanted=is_judged(store, goal))
     if writes and permission_filter(Context(node, is_running=True), WRITE)(goal):
         with suppress(Denied):
             await node.submit(writes)

@@ -66,6 +66,7 @@ from mesh.worknode.delivery import (
     Verdict,
 )
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, checked_task, lineage
+from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -268,7 +269,8 @@ async def accept_delivery(
 ) -> None:
     """Complete a task with its delivery. *landed* describes the git merge, if any."""
     if landed is not None:
-        more = (*more, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
+        lifted = marker_writes(context.node.replica.store, task_id, OF_REVERT, is_wanted=False)
+        more = (*more, *lifted, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
     result = read_fields(context.node.replica, task_id).register(NS_PLAIN, RESULT)
     await _finish(context, FinishTask(task_id, ok=True, account=result), more)
 

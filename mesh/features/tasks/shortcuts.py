@@ -141,8 +141,7 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
     replica = context.node.replica
     item = resolve(replica, args["node"])
     fields, short = read_fields(replica, item), short_id(replica, item)
-    if is_archived(replica.store, item):
-        raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
+    writes = reopen_writes(context, item, args["reason"])
     is_cancelled = context.node.tasks.stage(item, context.node.now().wall_ms) is Stage.CANCELLED
     status = "cancelled" if is_cancelled else fields.register(*STATUS)
     if status not in {*SETTLED, *_CLOSED, "failed", "expired", "blocked"}:
@@ -151,11 +150,19 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary:
         else:
             await context.submit([SetRegister(item, NS_PLAIN, "not_before", None)])
         return context.response(item)
-    writes = [_status_write(context, item, _OPEN), *note_writes(context, item, args["reason"])]
-    if fields.register(NS_PLAIN, _REASON) is not None:
-        writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
     await context.submit(writes)
     return context.response(item)
+
+
+def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> list[Write]:
+    """Return the writes that reopen an item. Raises Precondition if it is archived."""
+    replica, short = context.node.replica, short_id(context.node.replica, item)
+    if is_archived(replica.store, item):
+        raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
+    writes = [_status_write(context, item, _OPEN), *note_writes(context, item, reason)]
+    if read_fields(replica, item).register(NS_PLAIN, _REASON) is not None:
+        writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
+    return writes
 
 
 async def defer(context: Context, args: DeferArgs) -> WorknodeSummary:

@@ -44,7 +44,8 @@ from mesh.worknode import follow_ups
 from mesh.worknode.compose import Composed, create_writes, shared_key, update_writes
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
-from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged, marker_writes
+from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged
+from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
@@ -155,7 +156,7 @@ def _goal_writes(store: Store, new: Composed, parent: WorknodeId, args: CreateAr
         raise UsageError("--judge applies only to a goal", hint="add --breakdown")
     own = [SetRegister(new.node, NS_PLAIN, JUDGE, True)] if args["judge"] else []
     is_wanted = is_goal and (args["judge"] or is_judged(store, parent))
-    return [*own, *marker_writes(store, new.node, is_wanted=is_wanted)]
+    return [*own, *marker_writes(store, new.node, OF_GOAL, is_wanted=is_wanted)]
 
 
 def reject_dependency_cycles(

@@ -179,6 +179,17 @@ _STEPS: Final = (
         _TASK,
     ),
     _read(
+        "landing_reverts",
+        "reverts:due",
+        "List the reverts for a branch whose first commit a lander has yet to make.",
+        "a list of `id, short, title, original`",
+        _BRANCH,
+        _REPOSITORY,
+        _VIA,
+        _text("instead_of", "Also list those for this other branch."),
+        _text("under", "List only those in this subtree."),
+    ),
+    _read(
         "change_check",
         "delivered:check",
         "Check the files that a delivery would land against its task's plans.",

@@ -814,7 +814,22 @@ SHORTCUTS: Final = Family(
             text="On a task this is `mesh done`. The dependants of a duplicate wait for the "
             "original instead. Example: `mesh close 4ozx --reason 'Fixed in 1.2'`.",
         )._replace(subtree=("node", "duplicate_of"), needs="WRITE and CLAIM"),
-        _write("reopen", "Reopen a finished, failed or cancelled item.", _REASON),
+        _write(
+            "reopen",
+            "Reopen a finished, failed or cancelled item.",
+            _REASON,
+            Argument(
+                "revert",
+                "flag",
+                default=False,
+                help="First take the task's landed change back, through the merge queue.",
+            ),
+            text="With --revert, the task runs again once the revert has landed, unless you cancel "
+            "it. Example: `mesh reopen 4ozx --revert --reason 'It breaks the login'`.",
+        )._replace(
+            handler="mesh.features.landing.reverts:reopen",
+            answer="the item; with `revert`, also `revert` and `dependants`",
+        ),
         _write("cancel", "Cancel a task; an agent that is working on it is told to stop.", _REASON),
         _write(
             "defer",

@@ -60,6 +60,13 @@ class ServerLink:
             fetched = leftovers.fetching(self.repository, lambda: self._try(arguments), *written)
         self.require(fetched)
 
+    def fetch_pull(self, number: int) -> None:
+        """Fetch the head of a pull request, which a forge keeps after its branch is deleted."""
+        # A pattern may match nothing, whereas a missing name would read as an outage.
+        pattern = f"+refs/pull/{number}/head*:refs/mesh/pull/head*"
+        options = ("--quiet", "--no-tags", "--no-write-fetch-head", "--no-recurse-submodules")
+        self.require(self._run("fetch", *options, self.via, pattern))
+
     def default_branch(self) -> str | None:
         listed = self.require(self._run("ls-remote", "--symref", self.via, "HEAD")).output
         for line in listed.splitlines():

@@ -79,7 +79,7 @@ def plan_start(
     branch = TaskBranch(worktree, name, task["title"], is_published=remote is not None)
     branch.recover()
     earlier = _earlier_work(branch, remote, assignment, starting_point, named)
-    if earlier is not None and repository.contains(origin, earlier):
+    if earlier is not None and (repository.contains(origin, earlier) or _is_undone(starting_point)):
         earlier = None
     if remote is not None:
         return _on_target(
@@ -92,6 +92,12 @@ def plan_start(
     elif earlier is not None and not name.startswith(prefix_of(task["id"])):
         foreign.append(earlier)  # What the user's branch had before is not this task's work.
     return Start(branch, earlier or origin, list(map(_merge_of, prerequisites)), foreign, earlier)
+
+
+def _is_undone(starting_point: StartingPoint) -> bool:
+    """Whether all of the task's work so far has been reverted, so that none may be continued."""
+    reverted, change = starting_point.get("reverted"), starting_point["change"]
+    return bool(reverted and change and change["commit"] == reverted["delivered"])
 
 
 def _is_waived(remote: Remote, assignment: Assignment, other: Prerequisite) -> bool:

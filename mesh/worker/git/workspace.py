@@ -14,7 +14,7 @@ from mesh.core.errors import MeshError, Unavailable
 from mesh.core.excerpts import last_lines
 from mesh.worker import machine
 from mesh.worker.backoff import Backoff
-from mesh.worker.git import completeness, conflicts, leftovers, local_files, trailers
+from mesh.worker.git import completeness, conflicts, leftovers, local_files, revert, trailers
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import WORKED, GitCheckout
 from mesh.worker.git.preparation import prepare
@@ -165,7 +165,7 @@ class GitWorkspace:
             else ""
         )
         notes = (_briefing(start, unresolved, failure), rivals, *self._commands())
-        briefing = "\n".join(filter(None, notes))
+        briefing = "\n".join(filter(None, (revert.briefing(starting_point), *notes)))
         check = partial(self._check_early, assignment, starting_point)
         return GitCheckout(
             assignment, branch, change, self.identity, self.remote, briefing, unresolved, check

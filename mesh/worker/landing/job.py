@@ -17,6 +17,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.landing import other_checks
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.publishing import Publisher
+from mesh.worker.landing.reverter import Reverter
 from mesh.worker.landing.role import RoleHolder
 from mesh.worker.landing.sweeper import BranchSweeper
 from mesh.worker.obstacles import LanderFailed, as_mesh_error, with_general_code
@@ -68,6 +69,9 @@ class LandingJob:
     _sweeper: BranchSweeper = field(factory=BranchSweeper)
     _publisher: Publisher = field(
         init=False, default=Factory(lambda self: Publisher(self.lander.remote), takes_self=True)
+    )
+    _reverter: Reverter = field(
+        init=False, default=Factory(lambda self: Reverter(self.lander), takes_self=True)
     )
 
     @property
@@ -121,9 +125,7 @@ class LandingJob:
 
         def upkeep() -> None:
             try:
-                self._publisher.step(client)
-                if self.role is not None:
-                    self.role.maintain(client)
+                self._keep_up(client, lands=lands)
             except (MeshError, OSError) as caught:
                 # A conflict means that another machine has taken over the role.
                 if (error := as_mesh_error(caught)).code == Conflict.code:
@@ -139,10 +141,17 @@ class LandingJob:
                 self.waiting = len(self.lander.land_all(client, upkeep))
         return self.is_expecting(client)
 
+    def _keep_up(self, client: Client, *, lands: bool) -> None:
+        self._publisher.step(client)
+        if self.role is not None:
+            self.role.maintain(client)
+        if lands:
+            self._reverter.step(client)
+
     def is_expecting(self, client: Client) -> bool:
         """Return whether a delivery is still expected to land, here or on another machine."""
-        queue = self.lander.queue(client)
-        now_s, waiting = client.clock.now(), [delivery["id"] for delivery in queue]
+        reverts, queue = self._reverter.due(client), self.lander.queue(client)
+        now_s, waiting = client.clock.now(), [task["id"] for task in (*queue, *reverts)]
         is_moving = any(delivery["lander"] for delivery in queue)
         if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S

@@ -94,6 +94,8 @@ class GitHubSite:
     validates: bool = True
     #: Receives the number of each pull request that is merged, and its commit on the target.
     on_merge: Callable[[int, str], None] = lambda *_: None
+    #: The commits that rebases have put on a branch before their last.
+    rebased: set = field(factory=set)
     queue: list = field(factory=list)
     issues: dict = field(factory=dict)
     pulls: dict = field(factory=dict)
@@ -188,6 +190,26 @@ class GitHubSite:
         commit = self._git("commit-tree", tree, *options, "-m", message).output.strip()
         self._git("update-ref", f"refs/heads/{branch}", commit)
         return commit
+
+    def _rebase(self, branch, head, wanted):
+        """Copy each commit with its author and message; None if they do not give that tree."""
+        tips = [self._tip(branch)]
+        walk = ("--reverse", "--topo-order", "--no-merges", "--format=%H|%an|%ae|%aI|%s")
+        tree = None
+        for line in self._git("log", *walk, f"{tips[0]}..{head}").output.splitlines():
+            own, *author, subject = line.split("|", 4)
+            onto = self._git("commit-tree", f"{tips[-1]}^{{tree}}", "-p", f"{own}^", "-m", "onto")
+            if (tree := self._trial(onto.output.strip(), own)) is None:
+                return None
+            names = (f"GIT_AUTHOR_{part}" for part in ("NAME", "EMAIL", "DATE"))
+            git = Git(self.bare, {**ENVIRONMENT, **dict(zip(names, author, strict=True))})
+            git = git.using(GIT_COMMITTER_NAME="GitHub")
+            tips.append(git("commit-tree", tree, "-p", tips[-1], "-m", subject))
+        if tree != wanted:
+            return None
+        self.rebased.update(tips[1:-1])
+        self._git("update-ref", f"refs/heads/{branch}", tips[-1])
+        return tips[-1]
 
     def _current(self, number):
         pull = self.pulls[number]
@@ -548,12 +570,15 @@ class GitHubSite:
         next(r for r in self.reviews[number] if r["id"] == review)["state"] = "DISMISSED"
 
     def merge(self, number, method="merge"):
-        """Merge and delete the branch. A rebase is simplified to one commit."""
+        """Merge and delete the branch. Its head stays under `refs/pull`."""
         with self._lock:
             pull = self._current(number)
             branch, head = pull["base"]["ref"], pull["head"]["sha"]
             parents = [self._tip(branch), head][: 2 if method == "merge" else 1]
-            commit = self._commit(branch, self._trial(parents[0], head), parents, pull["title"])
+            tree = self._trial(parents[0], head)
+            commit = method == "rebase" and self._rebase(branch, head, tree)
+            commit = commit or self._commit(branch, tree, parents, pull["title"])
+            self._git("update-ref", f"refs/pull/{number}/head", head)
             pull |= {"state": "closed", "merged_at": now(), "merge_commit_sha": commit}
             self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
             self._leave_queue(number)

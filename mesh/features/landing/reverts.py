@@ -1,0 +1,280 @@
+"""
+Reverts: `mesh reopen --revert`, and the list of those whose commit a lander has yet to make.
+
+A revert is a task beside the reopened one, which waits for it. A lander delivers its first commit.
+From then on it is like any delivery: it passes gates and the check, or returns to an agent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ops import NS_PLAIN, NS_PLAN
+from capability.permissions import PLAN
+from mesh.core.errors import Denied, Precondition
+from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import (
+    Caller,
+    current_delivery,
+    describe_obstacle,
+    is_lease_expired,
+)
+from mesh.features.landing.marked_tasks import MarkedTasks
+from mesh.features.landing.pull_requests import RECORD
+from mesh.features.landing.records import (
+    FORGE_TREE,
+    Target,
+    change_of,
+    commit_in,
+    is_same_repository,
+    mapping_at,
+    target_of,
+    target_write,
+)
+from mesh.features.landing.revert_records import Original, latest_revert, original_of, reverted
+from mesh.features.landing.role import VIA_MESH
+from mesh.features.policy.authorship import source_write
+from mesh.features.policy.gates import gates_of
+from mesh.features.tasks import shortcuts
+from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
+from mesh.features.tree.handlers import reject_dependency_cycles
+from mesh.operations.args import LandingRevertsArgs, ReopenArgs
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.delivery import LANDED
+from mesh.worknode.gates import PREFIX, lineage
+from mesh.worknode.markers import OF_REVERT, marker_writes
+from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
+from mesh.worknode.obstacles import SEARCH_MAX
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS
+from mesh.worknode.text import from_json, id_bytes, id_text, node_value
+from mesh.worknode.view import WorknodeSummary
+
+#: Of the dependants in a revert's description, and of the reason in its commit. Guesses.
+_LISTED_MAX: Final = 20
+_REASON_CHARACTERS_MAX: Final = 1_000
+_TITLE_CHARACTERS_MAX: Final = 190
+_DESCRIPTION: Final = """\
+Take the change of task {short} off `{branch}`, where it landed with commit {commit}. A lander \
+makes the revert. If it comes back for a conflict or a failed check, finish it: remove what is \
+left of that change, keep all later work, and adapt only what would break without it. Do not \
+write the change anew; task {short} does that afterwards."""
+
+
+class Dependant(WorknodeRef):
+    """A task with commits that build on a reverted one."""
+
+    stage: Stage | None
+
+
+class Reopened(WorknodeSummary):
+    """A task that was reopened with `--revert`, and the one that takes its change back."""
+
+    revert: WorknodeRef
+    dependants: list[Dependant]
+
+
+class DueRevert(WorknodeRef):
+    """A revert without a commit."""
+
+    original: Original
+
+
+async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopened:
+    replica = context.node.replica
+    task = resolve(replica, args["node"])
+    if (original := original_of(replica, task)) and replica.store.task_state(task).result:
+        raise Precondition(
+            f"{short_id(replica, task)} is a revert that has landed, and is not made twice",
+            hint=f"its task lands the change again: mesh show {original['task'][:8]}",
+        )
+    if not args["revert"]:
+        return await shortcuts.reopen(context, args)
+    dependants = list(_dependants(context, task))
+    if found := latest_revert(replica, task):
+        revert, writes = found[0], _retry_writes(context, task, found[0])
+    else:
+        revert, writes = _creation(context, task, args["reason"], dependants)
+    if writes:
+        _require_idle(context, task)
+        await context.submit([*writes, *shortcuts.reopen_writes(context, task, args["reason"])])
+        await _order(context, task, revert, dependants)
+    node, now_ms = context.node, context.node.now().wall_ms
+    if obstacle := node.tasks.held_back(revert, now_ms):
+        context.warn(f"the revert {describe_obstacle(node.replica, obstacle)}")
+    return {
+        **context.response(task),
+        "revert": reference(node.replica, revert),
+        "dependants": [
+            {**reference(node.replica, other), "stage": node.tasks.stage(other, now_ms)}
+            for other in dependants
+        ],
+    }
+
+
+def _require_idle(context: Context, task: WorknodeId) -> None:
+    replica = context.node.replica
+    state, short = replica.store.task_state(task), short_id(replica, task)
+    if state.holder or (not state.is_ended and current_delivery(replica, task)):
+        raise Precondition(
+            f"task {short} was reopened, and newer work builds on its landing",
+            hint=f"stop that work first: mesh cancel {short}",
+        )
+
+
+def _retry_writes(context: Context, task: WorknodeId, revert: WorknodeId) -> list[Write]:
+    """Return the writes that start a revert again that was given up; none if it is under way."""
+    replica = context.node.replica
+    short, own = short_id(replica, task), short_id(replica, revert)
+    stage = context.node.tasks.stage(revert, context.node.now().wall_ms)
+    if stage is Stage.DONE:
+        raise Precondition(
+            f"the change of task {short} has already been reverted, by task {own}",
+            hint=f"see: mesh diff {own}",
+        )
+    if stage in {Stage.CANCELLED, Stage.FAILED}:
+        return [SetRegister(revert, *STATUS, "pending")]
+    context.warn(f"{short} is already being reverted")
+    return []
+
+
+def _creation(
+    context: Context, task: WorknodeId, reason: str | None, dependants: list[WorknodeId]
+) -> tuple[WorknodeId, list[Write]]:
+    """Return the id of a new revert of the latest landing of *task*, and its writes."""
+    replica, short = context.node.replica, short_id(context.node.replica, task)
+    landed, target = mapping_at(replica, task, LANDED), target_of(replica, task)
+    commit, change = commit_in(landed.get("commit")), change_of(replica, task)
+    if commit is None or target is None or not commit_in(landed.get("merged")):
+        why = "changed nothing when it landed" if commit else "has not landed"
+        raise Precondition(
+            f"{short} {why}, so there is nothing to revert",
+            hint=f"only work that was merged with --land can be; see: mesh show {short}",
+        )
+    # Those who ask on both sides of a partition create the same task.
+    parent = lineage(replica.store, task)[1]
+    key = f"revert {id_text(task)} {commit[:20]}".encode()
+    revert, branch = worknode_id(parent, CLASS_SHARED, key), str(landed.get("branch"))
+    number = mapping_at(replica, task, RECORD).get("number", 0) if FORGE_TREE in landed else None
+    record = {"task": id_text(task), "commit": commit, "merged": landed["merged"]}
+    record |= {"round": target["round"], "pull_request": number}
+    record |= {"delivered": change and change["commit"], "bases": change and change["bases"]}
+    text = [_DESCRIPTION.format(short=short, branch=branch, commit=commit)]
+    if reason:
+        record["reason"] = reason[:_REASON_CHARACTERS_MAX]
+        text.append(f"The reason: {record['reason']}")
+    if names := [short_id(replica, other) for other in dependants[:_LISTED_MAX]]:
+        text.append(f"These tasks built on it: {', '.join(names)}.")
+    fields = {
+        "title": f'Revert "{title_of(replica, task)[:_TITLE_CHARACTERS_MAX]}"',
+        "description": "\n\n".join(text),
+        "priority": 0,
+        REVERT: record,
+        **({REPOSITORY: target["repository"]} if target["repository"] else {}),
+    }
+    return revert, [
+        Create(parent, "task", shared_key=key),
+        *(SetRegister(revert, NS_PLAIN, name, from_json(it)) for name, it in fields.items()),
+        SetRegister(revert, *STATUS, "pending"),
+        target_write(revert, {**target, "branch": branch, "round": 0, "check": None}),
+        source_write(revert, task),
+        *_gate_writes(context, task, revert),
+        *marker_writes(replica.store, revert, OF_REVERT, is_wanted=True),
+        AddToSet(task, NS_PLAIN, "depends_on", node_value(revert)),
+    ]
+
+
+def _gate_writes(context: Context, task: WorknodeId, revert: WorknodeId) -> Iterator[Write]:
+    """Give the revert those gates of *task* that it would not have as its sibling."""
+    names: list[str] = []
+    for gate in gates_of(context, task):
+        if gate.defined_on != task and not gate.rules.get("where"):
+            continue
+        if not permission_filter(context, PLAN)(lineage(context.node.replica.store, task)[1]):
+            raise Denied(
+                f"the revert must get the task's gate {gate.name}, which needs the permission PLAN",
+                hint="ask a member who has it to run this command",
+            )
+        names.append(f"{gate.name}-{len(names)}" if gate.name in names else gate.name)
+        rules = {name: rule for name, rule in gate.rules.items() if name != "where"}
+        yield SetRegister(revert, NS_PLAN, f"{PREFIX}{names[-1]}", from_json(rules))
+
+
+def _dependants(context: Context, task: WorknodeId) -> Iterator[WorknodeId]:
+    """Yield the tasks with commits that waited for *task*, directly or not; the nearest first."""
+    replica, backlog = context.node.replica, context.node.tasks
+    seen, todo = {task, replica.store.root}, [task]
+    for item in todo:
+        needing = (
+            it for other in backlog.needed_by(item) for it in (other, *backlog.subtree(other))
+        )
+        for other in filter(None, (*needing, backlog.parent(item))):
+            if other in seen or len(seen) > SEARCH_MAX or original_of(replica, other):
+                continue
+            seen.add(other)
+            todo.append(other)
+            row = backlog.row(other)
+            if row is None or not context.can_see(other) or reverted(replica, other):
+                continue
+            is_begun = row.status != "cancelled" and (row.holder or change_of(replica, other))
+            if is_begun or mapping_at(replica, other, LANDED):
+                yield other
+
+
+async def _order(
+    context: Context, task: WorknodeId, revert: WorknodeId, dependants: list[WorknodeId]
+) -> None:
+    """Have the reverts of dependants land before those of what they built on."""
+    replica, pairs = context.node.replica, []
+    for other in MarkedTasks.of(context.node, original_of).open():
+        original = original_of(replica, other)
+        theirs = original and id_bytes(original["task"])
+        if other == revert or not theirs or not context.can_see(other):
+            continue
+        if theirs in dependants:
+            pairs.append((revert, other))
+        elif task in _dependants(context, theirs):
+            pairs.append((other, revert))
+    links = [AddToSet(last, NS_PLAIN, "depends_on", node_value(first)) for last, first in pairs]
+    if links:
+        reject_dependency_cycles(context, links)
+        await context.submit(links)
+
+
+async def due(context: Context, args: LandingRevertsArgs) -> list[DueRevert]:
+    """Cost: O(open reverts)."""
+    node, replica = context.node, context.node.replica
+    under = resolve(replica, args["under"]) if args["under"] else replica.store.root
+    found: list[DueRevert] = []
+    for revert in filter(context.can_see, MarkedTasks.of(node, original_of).open()):
+        original, target = original_of(replica, revert), target_of(replica, revert)
+        if (
+            original
+            and target
+            and _is_selected(target, args)
+            and under in lineage(replica.store, revert)
+            and is_unprepared_revert(replica, revert)
+            and _is_free(context, replica, revert)
+        ):
+            found.append({**reference(replica, revert), "original": original})
+    return found
+
+
+def _is_selected(target: Target, args: LandingRevertsArgs) -> bool:
+    return (
+        target["branch"] in {args["branch"], args["instead_of"]}
+        and (target["via"] == VIA_MESH) == (args["via"] == VIA_MESH)
+        and is_same_repository(target["repository"], args["repository"])
+    )
+
+
+def _is_free(context: Context, replica: Replica, revert: WorknodeId) -> bool:
+    holder = replica.store.task_state(revert).holder
+    if holder is None:
+        return context.node.tasks.obstacle(revert, context.node.now().wall_ms) is None
+    return Caller.of(context).has_made(replica, holder) or is_lease_expired(context, revert)

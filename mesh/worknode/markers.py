@@ -1,0 +1,43 @@
+"""
+Markers: items that keep a task from the workers of nodes up to version 0.3.0.
+
+A marker is below its task and blocks it. Later versions ignore what a marker blocks. Older ones
+would complete a judged goal without a verdict, and run any command for a revert.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER, RegisterCell
+from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.text import node_value
+
+OF_GOAL: Final = "judgement"
+OF_REVERT: Final = "revert"
+#: The title of each kind of marker.
+MARKER_KINDS: Final = {
+    OF_GOAL: "This goal ends with a judgement",
+    OF_REVERT: "This revert is for workers newer than 0.3.0",
+}
+
+
+def marker_writes(store: Store, task: WorknodeId, kind: str, *, is_wanted: bool) -> list[Write]:
+    """Return the writes that set or lift a marker of *task*; none if it is as wanted."""
+    # It is not valid UTF-8, so no `--key` can produce it.
+    key = b"\xff" + kind.encode()
+    marker = worknode_id(task, CLASS_SHARED, key)
+    status = SetRegister(marker, *STATUS, "active" if is_wanted else "closed")
+    if store.exists(marker):
+        cell = store.cell(marker, (*STATUS, REGISTER))
+        return [] if isinstance(cell, RegisterCell) and cell.value == status.value else [status]
+    creation: list[Write] = [
+        Create(task, kind, shared_key=key),
+        SetRegister(marker, NS_PLAIN, "title", MARKER_KINDS[kind]),
+        AddToSet(marker, NS_PLAIN, "blocks", node_value(task)),
+        status,
+    ]
+    return creation if is_wanted else []

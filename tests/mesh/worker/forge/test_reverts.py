@@ -1,0 +1,67 @@
+"""A pull request is reverted by another, however the forge has merged it."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.mesh.worker.forge.test_pull_requests import reaches
+from tests.mesh.worker.git.projects import sh
+
+pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
+TWO_COMMITS = "echo a > a; git add a; git commit -qm first; echo b > b"
+
+
+def take_back(team, writer, task, method="squash"):
+    """Revert *task* from a clone that never had its branch; return the files that are new."""
+    later = team.worker("later", user=None)
+    undo = team.person.call("reopen", {"node": task, "revert": True})["revert"]["id"]
+    later.landing.step(later.client)
+    assert team.person.stage(undo) == "landing"
+    writer.land()
+    team.site.merge(team.record(undo)["number"], method)
+    reaches(team, writer, undo, "done")
+    start = team.site.git("git rev-list --max-parents=0 main")
+    return team.site.git(f"git diff-tree --name-only {start} main").split()
+
+
+@pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
+def test_every_commit_of_the_pull_request_is_reverted_and_no_other(team_at, site, method):
+    """GitFixUm 19: a rebase leaves several commits. puter 2578: a squashed revert did nothing."""
+    team = team_at(site)
+    worker = team.worker()
+    task = team.propose(worker, script=TWO_COMMITS)
+    team.push(f"mesh/{task[:8]}.pr", "touch added")
+    team.push("main", "touch before")
+    site.merge(1, method)
+    team.push("main", "touch after")
+    reaches(team, worker, task, "done")
+    assert take_back(team, worker, task, method) == ["after", "before"]
+
+    worker.do(task, "test ! -e a; echo better > a")
+    worker.land()
+    site.merge(3, method)
+    reaches(team, worker, task, "done")
+    assert site.git("git show main:a") == "better"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "git checkout -q --detach $pull; git merge -q --no-edit origin/main",
+        "git checkout -q --detach origin/main; git cherry-pick ..$pull",
+    ],
+)
+def test_a_pull_request_that_a_person_has_merged_with_git(team, script):
+    worker = team.worker()
+    task = team.propose(worker, script=TWO_COMMITS)
+    branch = f"mesh/{task[:8]}.pr"
+    team.push("main", "touch before")
+    also = f"HEAD:{branch}" * ("merge" in script)
+    sh(
+        team.clone("person"),
+        f"{script}; git push -q origin HEAD:main {also}",
+        pull=f"origin/{branch}",
+    )
+    team.site.edit_issue("reviewer", 1, state="closed")
+    reaches(team, worker, task, "done")
+    assert take_back(team, worker, task) == ["before"]
