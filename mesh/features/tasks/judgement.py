@@ -31,6 +31,7 @@ from mesh.features.tasks.approvals import (
     require_planner,
 )
 from mesh.features.tasks.change import CHANGE
+from mesh.features.tasks.criteria import Criterion, criteria_in
 from mesh.features.tasks.results import BODY
 from mesh.node.node import Node
 from mesh.operations.args import BreakdownJudgeArgs
@@ -66,7 +67,7 @@ class Judgement(TypedDict):
     """
     Whether a goal is met; `summary` says so in words.
 
-    `commit` is what the judge read. All but these two are None if there is no valid verdict.
+    `commit` is what the judge read. It, `by`, `at` and `evidence` are None without a valid verdict.
     """
 
     verdict: Literal["met", "not_met", "not_judged"]
@@ -75,6 +76,7 @@ class Judgement(TypedDict):
     at: str | None
     evidence: str | None
     commit: str | None
+    criteria: list[Criterion]
 
 
 class EndedSubtask(WorknodeRef):
@@ -152,20 +154,30 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
     is_met = latest is not None and latest.stored.get("met") is True
     if not is_done and (latest is None or is_met):
         return None
+    wanted = str(read_fields(replica, task).register(NS_PLAIN, "acceptance_criteria") or "")
     if latest is None or (is_done and latest.stored.get("basis") != basis_of(replica, task)):
         why = "" if latest is None else ": it or its work has changed since the verdict"
-        summary = f"not judged{why}"
         return Judgement(
-            verdict="not_judged", summary=summary, by=None, at=None, evidence=None, commit=None
+            verdict="not_judged",
+            summary=f"not judged{why}",
+            by=None,
+            at=None,
+            evidence=None,
+            commit=None,
+            criteria=criteria_in(wanted, "", default=None),
         )
+    evidence = _text(latest.stored.get("evidence"))
+    # A judge's MET says that each criterion holds. A person may accept a goal for other reasons.
+    default = True if is_met and not latest.is_person else None
     words = "met" if is_met else "not met"
     return Judgement(
         verdict="met" if is_met else "not_met",
         summary=f"{words}, as a person decided" if latest.is_person else words,
         by=_text(latest.stored.get("by")),
         at=iso(milliseconds(latest.hlc)),
-        evidence=_text(latest.stored.get("evidence")),
+        evidence=evidence,
         commit=_text(latest.stored.get("commit")),
+        criteria=criteria_in(wanted, evidence or "", default=default),
     )
 
 
