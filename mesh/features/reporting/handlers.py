@@ -12,6 +12,7 @@ from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.landing import diff as patches
 from mesh.features.landing.corrections import CorrectionView, correction_views
 from mesh.features.landing.receipts import LandingStatus
+from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import PULL_REQUEST
 from mesh.features.memory import messages
 from mesh.features.memory.handlers import caller_name, title_from
@@ -45,6 +46,7 @@ from mesh.operations.args import (
     WhyArgs,
 )
 from mesh.operations.context import Context
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
@@ -62,6 +64,8 @@ class TaskDetails(items.TaskDetails, DeliveryOutcome, _OnRequest):
     wait: Wait | None
     summary: str | None
     corrections: list[CorrectionView]
+    #: The id of the task whose landing this one takes back.
+    reverts: str | None
 
 
 class Explanation(shortcuts.Cause):
@@ -98,6 +102,8 @@ class PeriodSummary(summaries.PeriodSummary, Account):
     """The figures of the overview; `outcomes` has those of the tasks in `done`, by id."""
 
     outcomes: dict[str, DeliveryOutcome]
+    #: The tasks in `done` that are checks of gates.
+    checks: list[str]
 
 
 class CommitAudit(log_audit.AuditResult):
@@ -130,6 +136,7 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
         **outcome_of(replica, item),
         "wait": _wait(Waits(context), item),
         "summary": summary_of(replica, item),
+        "reverts": original["task"] if (original := original_of(replica, item)) else None,
         "corrections": correction_views(context, item),
     }
 
@@ -183,6 +190,11 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
         "outcomes": {
             task["id"]: outcome_of(replica, _id(task)) for task in summary["done"]["tasks"]
         },
+        "checks": [
+            task["id"]
+            for task in summary["done"]["tasks"]
+            if checked_task(replica.store, _id(task))
+        ],
     }
 
 

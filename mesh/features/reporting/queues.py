@@ -30,8 +30,13 @@ _Key = tuple[str, str, bool]
 
 
 class QueueItem(WorknodeRef):
-    """A delivery in a queue. With the code `checking`, its wait says who has it and since when."""
+    """
+    A delivery in a queue, which waits for the open tasks in `after`.
 
+    With the code `checking`, its wait says who has it and since when.
+    """
+
+    after: list[str]
     is_repair: bool
     wait: Wait | None
     pull_request: PullRequestView | None
@@ -82,7 +87,10 @@ async def _queue(context: Context, key: _Key, tasks: list[WorknodeId]) -> Queue:
         found, repairs = waits.of(task), is_repair(replica, task, branch)
         wait = None if found is None else found.wait
         named, pull = reference(replica, task), pull_request_of(replica, task)
-        items.append({**named, "is_repair": repairs, "wait": wait, "pull_request": pull})
+        after = list(map(id_text, context.node.tasks.prerequisites(task)))
+        items.append(
+            {**named, "after": after, "is_repair": repairs, "wait": wait, "pull_request": pull}
+        )
         await slices.next()
     state = target_state(context, repository, branch)
     return {

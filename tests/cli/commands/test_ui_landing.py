@@ -95,4 +95,4 @@ def test_pull_requests_are_linked(driver: Browser, running: Machine) -> None:  #
     ):
         page.go(view)
         page.one(f'{selector} a[href="https://forge.example/7"]')
-        page.one(selector, "passed")
+        page.one(f'{selector} [aria-label="CI passed"]')

@@ -5,6 +5,7 @@ import { follow, signIn } from './api.js';
 import * as attachments from './attachments.js';
 import * as board from './board.js';
 import * as conflicts from './conflicts.js';
+import * as corrections from './corrections.js';
 import * as decisions from './decisions.js';
 import { draw, h, showError } from './dom.js';
 import * as filters from './filters.js';
@@ -36,7 +37,7 @@ const VIEWS = {
   search: search.search,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, board, conflicts, decisions, filters, form, keyboard, log, overview,
+  alerts, attachments, board, conflicts, corrections, decisions, filters, form, keyboard, log, overview,
   search, selection, sidebar, task, tree,
 ].map((module) => module.actions));
 

@@ -3,6 +3,7 @@
 import { h } from './dom.js';
 import { sentence, time } from './format.js';
 import { markdown } from './markdown.js';
+import { external, pullBadge, pullText, stateIcon } from './pulls.js';
 
 /** The short name and the tone of each landing status. */
 const LANDINGS = {
@@ -28,10 +29,24 @@ export const landingTag = ({ status, summary }) => tag(...(LANDINGS[status] ?? [
 
 export const verdictTag = ({ verdict, summary }) => tag(verdict.replace('_', ' '), VERDICT_TONES[verdict], sentence(summary));
 
+const CRITERION_STATES = {
+  true: ['Met', 'good', 'M3.5 8.5l3 3 6-7'],
+  false: ['Not met', 'bad', 'M4 4l8 8M12 4l-8 8'],
+  null: ['No verdict', 'plain', 'M4.5 8h7'],
+};
+
+/** A goal's criteria with their verdicts, and the heading of the evidence that follows. */
+export const criteriaList = ({ criteria, evidence }) => criteria.length > 0 && [
+  h('ul.criteria', { 'aria-label': 'Criteria' },
+    criteria.map(({ text, is_met: isMet }) => h('li', {}, stateIcon(CRITERION_STATES[isMet]), markdown(text)))),
+  evidence && h('p.meta', {}, 'Evidence'),
+];
+
 /** Whether a goal is met, with the evidence. */
-export const judgement = ({ verdict, summary, by, at, commit, evidence }) => h('section.callout', { 'data-key': 'judgement', 'data-tone': VERDICT_TONES[verdict] },
+export const judgement = ({ verdict, summary, by, at, commit, evidence, criteria }) => h('section.callout', { 'data-key': 'judgement', 'data-tone': VERDICT_TONES[verdict] },
   h('h3', {}, `Goal ${summary}`, commit && h('code.meta', {}, commit.slice(0, 10))),
   by ? h('p.meta', {}, `${by}, `, time(at)) : h('p.meta', {}, 'Nobody has checked its present result against its criteria.'),
+  criteriaList({ criteria, evidence }),
   evidence && markdown(evidence));
 
 /** Counts by landing status, as text. */
@@ -41,11 +56,7 @@ export const landingCounts = (landings) => Object.entries(landings)
 export const flagList = (flags = []) => flags.length > 0 && h('ul.flags', {},
   flags.map(({ code, message }) => h('li', { 'data-tone': FLAG_TONES[code] ?? 'warn' }, sentence(message))));
 
-const external = (href, text) => h('a.link', { href, target: '_blank', rel: 'noopener noreferrer' }, text);
-
-/** A link to a pull request, and its state. The node passes on only web addresses. */
-const pullRequest = ({ number, url, state, ci, review }) => h('p.meta', {},
-  external(url, `Pull request #${number}`), ` · ${state} · CI: ${ci} · review: ${review.replaceAll('_', ' ')}`);
+export const pullRequest = (pull) => h('p', {}, 'Pull request', pullBadge(pull), h('span.meta', {}, pullText(pull)));
 
 /** The reason of a wait and its next step. A server's refusal may have several lines. */
 export const waitText = ({ message, hint }) => [
@@ -55,7 +66,7 @@ export const waitText = ({ message, hint }) => [
 
 /** The landing of a task with its receipt, and its flags. */
 export function outcome({ landing, flags, wait, pull_request: recorded }) {
-  // Such a wait has the link and the state already.
+  // It is then shown with that wait.
   const pull = wait?.code === 'pull_request' ? null : recorded;
   if (!landing && !flags?.length && !pull) return null;
   const receipt = landing?.receipt;

@@ -10,6 +10,9 @@ import { compact, duration, lastLine, money, plural, sentence, time } from './fo
 import { excerpt, markdown } from './markdown.js';
 import { flagList, isObstacle, landingCounts, landingTag, tag, verdictTag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
+import { models, progress } from './progress.js';
+import { stacked } from './pulls.js';
+import { pullRow } from './queue.js';
 import { background, perform, refresh, to, toTask } from './router.js';
 
 /** Items of one sort in the inbox. The rest appear as these are dealt with. */
@@ -58,8 +61,10 @@ export async function overview({ under, since }) {
     call('board', { under, review: true, state: 'stuck', limit: 10 * SHOWN_MAX }),
   ]);
   const summary = background('summary', 'period_summary', { under, since: start, steps: 1 });
+  const report = background('report', 'report', { node: under, since: start });
+  const { queues } = causes.some(isPull) ? await call('report', { node: under, queue: true }) : { queues: [] };
   const { columns } = board;
-  const items = inbox(causes, questions, reviews, columns.stuck, under);
+  const items = inbox(causes, questions, withHeldUp(reviews, report), pullStacks(queues), columns.stuck, under);
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
@@ -68,18 +73,41 @@ export async function overview({ under, since }) {
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting']]
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
+      report && progress(report),
       h('div.split', {},
         panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
         h('div.stack', {}, summary && [
-          outcome('Done', 'done', summary.done, 'Nothing was finished in this period.', (task) => landed(summary.outcomes[task.id])),
+          outcome('Done', 'done', ownWork(summary), 'Nothing was finished in this period.', (task) => landed(summary.outcomes[task.id])),
           notes('Goals', summary.goals, ({ judgement }) => h('div.tags', {}, verdictTag(judgement))),
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
           notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
           summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
+          report && models(report),
         ])),
       metrics(summary)),
   ];
+}
+
+/** The tasks that were done, without the checks of gates. */
+const ownWork = ({ done, checks, checks_done: checksDone }) => ({ count: done.count - checksDone, tasks: done.tasks.filter(({ id }) => !checks.includes(id)) });
+
+/** Give each review the number of tasks that wait for it, once the report has arrived. */
+function withHeldUp(reviews, report) {
+  const counts = new Map(report?.causes.flatMap(({ tasks }) => tasks).map(({ id, holds_up: number }) => [id, number]));
+  return reviews.map((task) => ({ ...task, holdsUp: counts.get(task.id) }));
+}
+
+const isPull = (wait) => wait?.code === 'pull_request' && wait.needs_person;
+
+/** The pull requests that need a person, each as the rows of its whole stack. */
+function pullStacks(queues) {
+  const stacks = [];
+  for (const task of queues.flatMap(({ tasks }) => stacked(tasks))) {
+    if (task.below) stacks.at(-1).push(task);
+    else stacks.push([task]);
+  }
+  return stacks.filter((stack) => stack.some(({ wait }) => isPull(wait)));
 }
 
 function metrics(summary) {
@@ -87,7 +115,7 @@ function metrics(summary) {
     h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
   const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
-    figure('Done', ({ done }) => done.count.toLocaleString(), ({ usage, landings }) => [
+    figure('Done', (data) => ownWork(data).count.toLocaleString(), ({ usage, landings }) => [
       `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(landings) && `; ${landingCounts(landings)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
@@ -112,32 +140,32 @@ const notes = (title, tasks, describe) => tasks.length > 0 && panel(title, tasks
   tasks.slice(0, SHOWN_MAX).map((task) => item(task.id, null, taskLink(task), null, describe(task))),
   tasks.length > SHOWN_MAX && h('li.none', {}, `and ${(tasks.length - SHOWN_MAX).toLocaleString()} more`)));
 
-function inbox(causes, questions, reviews, stuck, under) {
+function inbox(causes, questions, reviews, pulls, stuck, under) {
   // The message that announces a question would repeat it.
   const messages = (background('messages', 'inbox', { keep: true }) ?? []).filter((message) => !message.to.includes('people'));
   const forPeople = reviews.filter(({ awaits }) => awaits.includes('person'));
   const obstacles = causes.filter(isObstacle);
   const isWorker = ({ code }) => code === 'worker_paused';
-  const isPull = ({ code }) => code === 'pull_request';
+  const needing = (stacks) => stacks.flat().filter(({ wait }) => isPull(wait)).length;
   const blocked = stuck.tasks.filter(({ stage }) => stage !== 'needs_answer');
   const blockedCount = Math.max(blocked.length, stuck.count - new Set(questions.map(({ task }) => task.id)).size);
   const groups = [
     ['Obstacles', obstacles.filter((cause) => !isWorker(cause) && !isPull(cause)), causeItem],
     ['Questions', questions.filter(({ task }) => !reviews.some(({ id }) => id === task.id)), questionItem],
     ['Reviews', forPeople, reviewItem],
-    ['Pull requests', obstacles.filter(isPull), pullItem],
+    ['Pull requests', pulls, (stack) => stack.map(pullRow), needing(pulls), null, needing(pulls.slice(SHOWN_MAX))],
     ['Conflicts', conflicted(under), conflictItem],
     ['Paused workers', obstacles.filter(isWorker), causeItem],
     ['Failed or blocked', blocked, stuckItem, blockedCount,
       blocked.filter(hasFailed).length > 1 && button('.ghost', 'retry', 'Retry all failed', { node: under })],
     ['Messages', messages, messageItem, messages.length, button('.ghost', 'markRead', 'Mark all as read')],
-  ].map(([title, entries, row, total = entries.length, control]) => ({ title, entries, row, total, control }));
+  ].map(([title, entries, row, total = entries.length, control, rest = total - SHOWN_MAX]) => ({ title, entries, row, total, control, rest }));
   return {
     total: groups.reduce((sum, group) => sum + group.total, 0),
-    rows: groups.filter((group) => group.total).map(({ title, entries, row, total, control }) => [
+    rows: groups.filter((group) => group.total).map(({ title, entries, row, total, control, rest }) => [
       h('li.divider', { 'data-key': title }, h('span', {}, title, ' ', count(total)), control),
       entries.slice(0, SHOWN_MAX).map(row),
-      total > SHOWN_MAX && h('li.none', { 'data-key': `more ${title}` }, `and ${(total - SHOWN_MAX).toLocaleString()} more`),
+      rest > 0 && h('li.none', { 'data-key': `more ${title}` }, `and ${rest.toLocaleString()} more`),
     ]),
   };
 }
@@ -150,7 +178,8 @@ const questionItem = ({ task, text, by, at }) => item(`question ${task.id} ${at}
 
 const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
   [taskLink(task), h('span.meta', {}, SUBJECTS[task.about] ?? task.by, task.files.length > 0 && `, ${plural(task.files.length, 'file')}`,
-    task.subtasks.length > 0 && `, proposes ${plural(task.subtasks.length, 'subtask')}`)],
+    task.subtasks.length > 0 && `, proposes ${plural(task.subtasks.length, 'subtask')}`),
+    task.holdsUp > 0 && tag(`holds up ${plural(task.holdsUp, 'task')}`, 'warn')],
   [
     h('a.button', { href: toTask(task.id, task.commit && 'changes'), 'aria-label': `Review ${task.title}` }, 'Review'),
     button('', 'approve', task.about === 'goal' ? 'Accept as met' : 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
@@ -162,8 +191,6 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
 const conflictItem = (task) => item(`conflict ${task.id}`, icon(CONFLICT_ICON), taskLink(task),
   h('a.button', { href: toTask(task.id), 'aria-label': `Resolve ${task.title}` }, 'Resolve'),
   h('p.summary', {}, 'The description has conflicting edits.'));
-
-const pullItem = (cause) => item(`cause ${cause.key}`, stageIcon('review', { 'aria-hidden': 'true' }), taskLink(cause.tasks[0]), null, waitText(cause));
 
 const causeItem = (cause) => item(`cause ${cause.key}`, stageIcon(cause.code.endsWith('paused') ? 'paused' : 'failed', { 'aria-hidden': 'true' }),
   [h('span.title', {}, CAUSES[cause.code] ?? sentence(cause.code.replaceAll('_', ' '))), cause.since && h('span.meta', {}, 'began ', time(cause.since))],

@@ -4,6 +4,7 @@ import { call } from './api.js';
 import { attachments, isAttachment } from './attachments.js';
 import { breakdown } from './breakdown.js';
 import { MERGED_FIELDS, mergedText } from './conflicts.js';
+import { messageBox, revertBox } from './corrections.js';
 import { answerForm } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
@@ -11,8 +12,9 @@ import { openForm } from './form.js';
 import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
-import { judgement, outcome, waitText } from './outcomes.js';
+import { criteriaList, judgement, outcome, pullRequest, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
+import { pullReason } from './pulls.js';
 import { perform, route, to, toTask } from './router.js';
 import { history, timeline } from './timeline.js';
 
@@ -32,6 +34,8 @@ const REQUESTS = {
   follow_up: ['Proposed as a follow-up', 'Approve', 'Reject', 'Why is it not needed?'],
   files: ['Its agent asks for more files', 'Grant', 'Refuse', 'What should it do instead?'],
 };
+/** Items that only keep a task from older nodes. */
+const MARKERS = new Set(['judgement', 'revert']);
 let shownId;
 
 export async function showTask({ task: node, tab, attempt, log }) {
@@ -69,12 +73,14 @@ export async function showTask({ task: node, tab, attempt, log }) {
       decision(task, reviews.find(({ id }) => id === task.id)),
       waiting(task),
       outcome(task),
+      messageBox(task),
+      revertBox(task),
       verdict(task, reviews.find(({ id }) => id === task.id)),
       tabs(task, files, tab, attempt, log)),
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
       related('Blocks', neededBy),
-      related('Contains', children.slice(1).filter(({ id }) => id !== task.result?.document && !files.some((file) => file.id === id))))));
+      related('Contains', children.slice(1).filter(({ id, kind }) => !MARKERS.has(kind) && id !== task.result?.document && !files.some((file) => file.id === id))))));
   if (!sheet.open) sheet.showModal();
   // A screen reader starts with the title.
   if (isNew) sheet.querySelector('h2').focus();
@@ -104,10 +110,11 @@ const topBar = ({ parent, path, short }) => h('div.top', {},
 function decision(task, review) {
   const callout = (title, ...content) => h('section.callout', { 'data-key': `decision ${task.stage}`, 'data-stage': task.stage },
     h('h3', {}, stageIcon(task.stage, { 'aria-hidden': 'true' }), title), content);
+  const criteria = review && task.judgement && criteriaList(task.judgement);
   const request = REQUESTS[task.wait?.code === 'judge' ? 'judge' : review?.about];
   if (request) {
     const [title, approve, reject, placeholder] = request;
-    return callout(title, review?.result && markdown(review.result), review?.document && longResult(review.document),
+    return callout(title, criteria, review?.result && markdown(review.result), review?.document && longResult(review.document),
       composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id })], { node: task.id }));
   }
   if (task.stage === 'needs_answer') {
@@ -123,6 +130,7 @@ function decision(task, review) {
   return callout(task.judgement?.verdict === 'not_met' ? 'Goal not met: further subtasks are proposed' : review.awaits.includes('person') ? 'Waiting for your review' : 'Waiting for a validator',
     h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
+    criteria,
     review.result && markdown(review.result),
     review.document && longResult(review.document),
     review.subtasks.length > 0 && breakdown(review.subtasks),
@@ -134,11 +142,11 @@ function decision(task, review) {
 const verdict = (task, review) => task.judgement && !review && judgement(task.judgement);
 
 /** Why a task waits, unless `decision` or the properties say it. */
-function waiting({ wait, stage }) {
+function waiting({ wait, stage, pull_request: pull }) {
   const isSaid = !wait || ['question', 'review', 'failed', 'files', 'follow_up', 'not_met', 'judge'].includes(wait.code) || (['waiting', 'paused'].includes(stage) && !wait.needs_person);
   return !isSaid && h('section.callout', { 'data-key': 'wait', 'data-tone': wait.needs_person ? 'warn' : 'plain' },
     h('h3', {}, wait.needs_person ? 'Needs a person' : wait.code === 'checking' ? 'Landing' : 'Waiting', wait.since && h('span.meta', {}, 'began ', time(wait.since))),
-    waitText(wait));
+    wait.code === 'pull_request' && pull ? [pullRequest(pull), h('p.wait', {}, `It ${pullReason(wait)}`)] : waitText(wait));
 }
 
 function tabs(task, files, chosen, attempt, form) {
@@ -217,7 +225,7 @@ function controls(task) {
     stage === 'running' && setStatus('Release', 'pending'),
     stage === 'waiting' && status === 'blocked' && setStatus('Unblock', 'pending'),
     (canStart || stage === 'running' || stage === 'failed') && setStatus('Mark done', 'completed'),
-    (stage === 'done' || stage === 'cancelled') && setStatus('Reopen', 'pending'),
+    ((stage === 'done' && !task.reverts) || stage === 'cancelled') && setStatus('Reopen', 'pending'),
     canStart && (stage === 'paused' ? button('', 'resume', 'Resume', { node }) : button('', 'pause', 'Pause', { node })),
     isOpen && setStatus('Cancel task', 'cancelled'),
     button('', 'addChild', stage ? 'Add subtask' : 'Add task'),

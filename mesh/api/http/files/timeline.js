@@ -1,6 +1,7 @@
 // The activity of a task in order: attempts, questions, answers and comments.
 
 import { call } from './api.js';
+import { correctionTag } from './corrections.js';
 import { h, island } from './dom.js';
 import { compact, duration, money, plain, time } from './format.js';
 import { markdown, output } from './markdown.js';
@@ -24,13 +25,14 @@ const OUTCOMES = {
   cancelled: ['was cancelled', 'cancelled'],
 };
 
-export function timeline({ created, attempts = [], fields }) {
+export function timeline({ created, attempts = [], corrections = [], fields }) {
   // A rejection is also stored as a comment, for older versions.
   const reasons = new Set(attempts.map(({ reason }) => reason));
   const comments = [fields.comments ?? []].flat().filter((item) => typeof item?.text === 'string' && !reasons.has(item.text));
   const entries = [
     ...attempts.map((item) => [item.started, attempt(item)]),
     ...comments.map((item, index) => [item.at, comment(item, index)]),
+    ...corrections.filter(({ kind }) => kind === 'message').map((item) => [item.at, message(item)]),
   ].sort(([a], [b]) => new Date(a) - new Date(b));
   return h('ol.timeline', { 'data-key': 'timeline' },
     created.at && entry('created', stageIcon('ready', { 'aria-hidden': 'true' }), [h('b', {}, 'Created'), ` by ${created.by}`], created.at),
@@ -56,6 +58,10 @@ function comment({ type, text, author, at }, index) {
     [h('b', {}, plain(author)), ` ${verb}`], at,
     h('div.bubble', {}, markdown(verb === 'commented' ? text : text.replace(/^\w+: /, ''))));
 }
+
+const message = (item) => entry(`message ${item.at}`, icon(COMMENT_ICON),
+  [h('b', {}, item.by), item.is_now ? ' interrupted with a message ' : ' sent a message ', correctionTag(item)], item.at,
+  h('div.bubble', {}, markdown(item.text)));
 
 /** Every write to an item, latest first. */
 export const history = (task) => island('div', `${task.id} ${task.updated.at}`, async (element) => {
