@@ -36,12 +36,13 @@ CHANGES_MAX: Final = 100
 def followed(old: Values, file: ProjectFile) -> Values:
     """Return the values of a clone that used *old*, once it has followed *file*."""
     values = dict(old)
+    # Beside an unknown key, a missing one may be misspelt. Without its target, the file is cut off.
+    is_whole = not file.unknown and ("target" in file.values or "target" not in old)
     for name, setting in SETTINGS.items():
         new = file.values.get(name)
         if setting.change is Change.FOLLOW and new is not None:
             values[name] = new
-        elif setting.change is Change.FOLLOW and not file.unknown:
-            # Beside an unknown key, a missing one may only be misspelt.
+        elif setting.change is Change.FOLLOW and is_whole:
             values.pop(name, None)
         elif setting.change is Change.FOLLOW_MORE and new:
             both = tuple(dict.fromkeys((*as_git(old.get(name, ())), *as_git(new))))

@@ -127,6 +127,8 @@ def _load(text: str, origin: str) -> dict[str, Any]:
         found = re.fullmatch(r"(.*) \(at (?:line (\d+),|end of).*\)", str(error), re.DOTALL)
         line = found[2] if found and found[2] else text.rstrip("\n").count("\n") + 1
         reason = found[1] if found and found[1].isprintable() else "a value cannot be read"
+        if character := _invisible(text.split("\n")[int(line) - 1]):
+            reason = f"it has the invisible character {character}"
         raise InvalidFile(
             f"{origin}, line {line}: this is not TOML: {reason:.100}",
             hint='write each key once, as in check = "make test", stack = true or keep = ["a"]',
@@ -169,14 +171,18 @@ def _text(setting: Setting, text: str) -> str:
     if not text.strip():
         raise UsageError("a text is empty", hint="fill it in, or remove it")
     # What a person accepts must be what the terminal has shown.
-    for character in text:
-        if unicodedata.category(character) in {"Cc", "Cf", "Zl", "Zp"} and character not in "\n\t":
-            raise UsageError(
-                f"it has the invisible character U+{ord(character):04X}", hint="remove that"
-            )
+    if character := _invisible(text):
+        raise UsageError(f"it has the invisible character {character}", hint="type it again")
     if setting.validate is not None:
         setting.validate(text)
     return text
+
+
+def _invisible(text: str) -> str | None:
+    """Name the first character of *text* that a terminal hides, or shows as a plain space."""
+    kinds = {"Cc", "Cf", "Zl", "Zp", "Zs"}
+    hidden = (c for c in text if c not in " \n\t" and unicodedata.category(c) in kinds)
+    return next((f"U+{ord(character):04X}" for character in hidden), None)
 
 
 def _meant(setting: Setting, raw: object) -> str:

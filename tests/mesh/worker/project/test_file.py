@@ -68,6 +68,8 @@ def test_a_file_reads_alike_however_an_editor_has_saved_it(encoding, newline):
         ('protect = ["/ci"]', 1, "relative"),
         ('stall = "soon"', 1, "30m"),
         ('check = "a\\u001b[2Kb"', 1, "U+001B"),
+        ('setup = "npm\xa0ci"', 1, "U+00A0"),
+        ("stack\xa0= true", 1, "U+00A0"),
         ("sandbox = false", 1, "git config mesh.sandbox false"),
         ('check = "a"\ncheck = "b"', 2, "once"),
         ("stack = true\ncheck = make test", 2, '"make test"'),

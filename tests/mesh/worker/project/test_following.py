@@ -199,6 +199,7 @@ def test_a_wider_sandbox_waits_and_every_machine_is_told(site, origin, nodes):
         (writing(f"{LAX}stack = maybe\n"), "line 4"),
         (writing(f'{LAX}wrap = "x"\n'), "line 4"),
         (writing(FILE.replace("check", "chek")), "did you mean check?"),
+        (writing(""), "target"),
         (f"rm {PATH}", "has lost"),
         (f"rm {PATH}; ln -s ../shared {PATH}", "line 1"),
     ],
