@@ -16,7 +16,7 @@ import click
 
 from cli import interrupts
 from cli.app import App
-from cli.client.repository import first_line, git_directory
+from cli.client.repository import is_set_up
 from cli.coding_agents.agent_files import EVENTS
 from cli.coding_agents.diagnostics import check_hooks
 from cli.output import diagnostics as findings
@@ -114,7 +114,8 @@ def _diagnose(app: App, home: Home) -> int:
     hooks = check_hooks(home.path, EVENTS)
     found = [*_home(home), *_database(home), *_node(app, home), *_backups(home), *hooks]
     unprinted = found
-    if all(finding.ok for finding in found if finding.check == "node") and _is_in_set_up_clone():
+    is_running = all(finding.ok for finding in found if finding.check == "node")
+    if is_running and "MESH_TASK_ID" not in os.environ and is_set_up():
         from cli.setup.trial import run_trial  # noqa: PLC0415 - loads the worker
 
         # The trial run may take minutes.
@@ -125,14 +126,6 @@ def _diagnose(app: App, home: Home) -> int:
     code = int(not all(finding.ok for finding in found))
     app.done(findings.as_data(found), findings.as_text(unprinted), code=code)
     return code
-
-
-def _is_in_set_up_clone() -> bool:
-    if (directory := git_directory()) is None or "MESH_TASK_ID" in os.environ:
-        return False
-    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - only in a clone
-
-    return Path(directory, first_line(f"{directory}/commondir"), STATE_FILE).exists()
 
 
 def _repair(app: App, home: Home, *, accept_absent: bool, alone: bool) -> None:
