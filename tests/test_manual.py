@@ -23,6 +23,8 @@ from tests.released.mixed import converge
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 
 BLOCK = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
+SECOND = "# On the second machine"
+WITHOUT_AGENT = "## Without a repository or an agent"
 
 
 class Reader:
@@ -36,8 +38,8 @@ class Reader:
         command.write_text(f'#!/bin/sh\nexec {shlex.quote(sys.executable)} -m cli "$@"\n')
         command.chmod(0o755)
 
-    def type(self, script: str) -> None:
-        machine = self.second if script.startswith("# On the second machine") else self.first
+    def type(self, script: str, folder: str = "") -> None:
+        machine = self.second if script.startswith(SECOND) else self.first
         environment = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")}
         environment |= {
             "PATH": f"{self.folder / 'bin'}:{os.environ['PATH']}",
@@ -50,7 +52,7 @@ class Reader:
         }
         done = subprocess.run(
             ["/bin/sh", "-exc", script],
-            cwd=self.folder,
+            cwd=self.folder / folder,
             env=environment,
             capture_output=True,
             text=True,
@@ -59,8 +61,31 @@ class Reader:
         )
         assert done.returncode == 0, done.stdout + done.stderr
 
-    def follow(self, page: str) -> None:
-        blocks = BLOCK.findall((ROOT / "docs" / page).read_text())
+    def make_shop(self) -> Path:
+        """Create a repository with a clone for each machine; return its origin."""
+        origin = make_origin(self.folder)
+        makefile = r"printf 'test:\n\ttest ! -e bad\n' > Makefile"
+        sh(clone(origin, "shop"), f"{makefile}; git add .; git commit -qm t; git push -q")
+        clone(origin, "second-shop")
+        if shutil.which("bwrap") is None:
+            sh(self.folder, "for it in *shop; do git -C $it config mesh.sandbox false; done")
+        return origin
+
+    def type_in_shop(self, script: str) -> None:
+        """A script stands in for the coding agent, and a worker exits when it has finished."""
+        agent = 'grep -q "^You are reviewing" && echo APPROVE: ok || { touch health; echo DONE:; }'
+        script = script.replace("mesh setup", f"mesh setup --yes --agent custom -- sh -c '{agent}'")
+        script = script.replace("mesh work", "mesh work --until-empty")
+        identity = " ".join(f"{name}={value}" for name, value in ENVIRONMENT.items())
+        is_second = script.startswith(SECOND)
+        export = f"export {identity} XDG_CACHE_HOME={self.folder}/cache"
+        self.type(
+            f"{SECOND * is_second}\n{export}\n{script}", "second-shop" if is_second else "shop"
+        )
+
+    def follow(self, page: str, start: str = "") -> None:
+        text = (ROOT / "docs" / page).read_text()
+        blocks = BLOCK.findall(text[text.index(start) :])
         assert blocks
         for block in blocks:
             self.type(block)
@@ -74,8 +99,17 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
     reader.second.end()
 
 
+@pytest.mark.timeout(300)
+def test_the_quickstart_lands_a_task_and_adds_a_machine(reader: Reader) -> None:
+    origin, page = reader.make_shop(), (ROOT / "docs/quickstart.md").read_text()
+    for block in BLOCK.findall(page.partition(WITHOUT_AGENT)[0]):
+        reader.type_in_shop(block)
+    assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
+    assert reader.second.ok("link", cwd=reader.folder / "second-shop")["title"] == "shop"
+
+
 def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) -> None:
-    reader.follow("quickstart.md")
+    reader.follow("quickstart.md", WITHOUT_AGENT)
     tasks = reader.first.ok("list", "--kind", "task")
     assert [task["status"] for task in tasks] == ["completed"] * 5
     result = reader.first.ok("show", "/Website/Publish")["result"]
@@ -115,21 +149,8 @@ def test_the_guide_to_files_runs(reader: Reader) -> None:
 
 
 def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None:
-    """A script stands in for the coding agent, and the worker exits when it has finished."""
-    page = (ROOT / "README.md").read_text()
-    origin = make_origin(reader.folder)
-    sh(
-        clone(origin, "shop"),
-        r"printf 'test:\n\ttest -e health\n' > Makefile; git add .; git commit -qm t; git push -q",
-    )
-    agent = "--until-empty --agent custom"
-    script = re.sub(r"^pipx .*\n", "", BLOCK.findall(page)[1], flags=re.MULTILINE)
-    script = script.replace("--agent claude", agent).replace("~/shop", "shop")
-    script = script.replace("'make test'", "'make test' -- sh -c 'touch health; echo DONE: added'")
-    if shutil.which("bwrap") is None:
-        script = script.replace("--sandbox", "")
-    identity = " ".join(f"{name}={value}" for name, value in ENVIRONMENT.items())
-    reader.type(f"export {identity} XDG_CACHE_HOME={reader.folder}/cache\n{script}")
+    origin, page = reader.make_shop(), (ROOT / "README.md").read_text()
+    reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[0]))
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
 
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
