@@ -116,7 +116,7 @@ def _diagnose(app: App, home: Home) -> int:
     unprinted = found
     is_running = all(finding.ok for finding in found if finding.check == "node")
     if is_running and "MESH_TASK_ID" not in os.environ and is_set_up():
-        from cli.setup.trial import run_trial  # noqa: PLC0415 - loads the worker
+        from cli.commands.clone_setup.trial import run_trial  # noqa: PLC0415 - loads the worker
 
         # The trial run may take minutes.
         if not app.is_json:

@@ -77,7 +77,7 @@ def setup(
             f"--{name} is for an agent's hooks, so it needs AGENT",
             hint=f"use: mesh setup {'|'.join(TOOLS)} --{name}",
         )
-    from cli.setup.run import set_up  # noqa: PLC0415 - loads the worker
+    from cli.commands.clone_setup.run import set_up  # noqa: PLC0415 - loads the worker
 
     return set_up(app, runs, words if agent is None else (agent, *words), is_confirmed=yes)
 

@@ -110,7 +110,9 @@ class _Run:
 
     def steps(self, resources: ExitStack) -> list[str]:
         """Run the steps that can run; return the patterns of the by-products."""
-        lander, target, is_ready, patterns = None, None, False, []
+        lander: Lander | None = None
+        target: Target | None = None
+        is_ready, patterns = False, list[str]()
         with self.step("git"):
             lander = self._lander(resources)
             target = self._target(lander)
@@ -118,7 +120,7 @@ class _Run:
             self._confine(resources)
             is_ready = True
         # There is no fallback to running the repository's code unconfined.
-        if lander is None or target is None or not is_ready:
+        if not (is_ready and target and lander):
             return []
         with self.step("forge"):
             self._forge(target)
@@ -273,7 +275,7 @@ class _Run:
             self.add(Finding("agent", False, "no coding agent was found", remedy))
             return
         find_program(name if name in PROFILES else words[0])
-        lack = self.sandbox and self.sandbox.lack()
+        lack = self.sandbox.lack() if self.sandbox else None
         if self.sandbox is not None:
             self.sandbox.unlisted.clear()
         program, *home = shlex.split(mesh_command(self.app))
@@ -297,10 +299,10 @@ class _Run:
             Fault.CAPACITY: "its provider is overloaded; try again later: mesh doctor",
             Fault.MODEL: f"name another model under [models.{name}] in {PATH}",
         }
-        remedy = report.fault and remedies.get(report.fault)
+        known = remedies.get(report.fault) if report.fault else None
         by_hand = (
             f"run it by hand: mesh sandbox {f'--agent {name} ' * (name in PROFILES)}-- COMMAND"
         )
         self.add(
-            Finding("agent", False, mask(report.text), remedy or lack or self._refusal() or by_hand)
+            Finding("agent", False, mask(report.text), known or lack or self._refusal() or by_hand)
         )

@@ -11,12 +11,12 @@ from typing import Any, Final
 
 from cli import interrupts
 from cli.app import App, printable
+from cli.commands.clone_setup.plan import Plan, make_plan
+from cli.commands.clone_setup.project import link_project
+from cli.commands.clone_setup.trial import Trial, run_trial
 from cli.commands.init import host_name
 from cli.commands.up_down import options_of
 from cli.output import diagnostics
-from cli.setup.plan import Plan, make_plan
-from cli.setup.project import link_project
-from cli.setup.trial import Trial, run_trial
 from mesh.core.errors import Denied, LocalError, UsageError
 from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance

@@ -14,8 +14,8 @@ from attrs import define, evolve, field
 
 from cli.app import App
 from cli.client.repository import linked_project
+from cli.commands.clone_setup.project import Project, find_project
 from cli.commands.init import host_name
-from cli.setup.project import Project, find_project
 from cli.worker.agent_options import with_absolute_script
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
@@ -178,7 +178,7 @@ def _propose(plan: Plan, settings: CloneSettings) -> None:
         "setup": " && ".join(proposal.setup),
         "check": " && ".join(proposal.check),
         "via": VIA_MESH if target.via == VIA_MESH else None,
-        "pull-request": protection and protection.is_protected,
+        "pull-request": bool(protection and protection.is_protected),
         "sandbox": True,
         "sandbox.hosts": tuple(without_covered_hosts(proposal.hosts)),
     }
