@@ -127,7 +127,8 @@ class Judge:
             await trio.sleep(5)
             calm_s += 0 if night.faults_left else 5
             await self._look()
-            if all(it["stage"] in _ENDED for it in self.shown.values()):
+            is_ended = all(it["stage"] in _ENDED for it in self.shown.values())
+            if is_ended and not night.reverts.is_open:
                 self.all_ended.set()
             if calm_s > CALM_S_MAX:
                 open_ = (it for it in self.shown.values() if it["stage"] not in _ENDED)

@@ -10,6 +10,7 @@ import trio
 from mesh.core.errors import MeshError
 
 _REVERT = 'Revert "regret"'
+_ASKED_S_MAX = 900
 #: The first run writes both files, in a commit each. The run after the revert writes the third.
 _WRONG, _ALSO_WRONG, _RIGHT = "wrong", "wrong-too", "right"
 
@@ -27,13 +28,23 @@ class Reverts:
         self.is_drawn = self.random.random() < 0.35
         self.conflicts = self.random.random() < 0.5 and night.options.agent is not None
         self.is_dropped = self.random.random() < 0.25
-        self.is_open, self.ids = self.is_drawn, {}
+        self.is_open, self.ids, self._asked = self.is_drawn, {}, trio.Event()
 
     async def state(self, host):
         for title in ("regret", "builder") * self.is_drawn:
             fields, after = [["max_retries", "20"], ["priority", "0"]], list(self.ids.values())
             self.ids[title] = (await host.do("create", title=title, after=after, set=fields))["id"]
             self.night.log("night", f"{title}: {self.ids[title][:8]}, conflicts={self.conflicts}")
+        if self.is_drawn and self.night.faults:
+            self.night.faults_left += 1
+            self.night.clock.nursery.start_soon(self._disturb)
+
+    async def _disturb(self):
+        """Repeat one of the night's faults as the revert begins, when most of them are over."""
+        _, kind, duration_s = self.random.choice(self.night.faults)
+        with trio.move_on_after(_ASKED_S_MAX):
+            await self._asked.wait()
+        await self.night._strike(0, kind, duration_s)
 
     # -- the person -----------------------------------------------------------------------------
 
@@ -45,6 +56,7 @@ class Reverts:
         await self._ended(host, "regret")
         asked = await host.do("reopen", node=self.ids["regret"], revert=True, reason="Wrong")
         self.ids[_REVERT] = asked["revert"]["id"]
+        self._asked.set()
         night.log("person", f"reverts regret with {asked['revert']['short']}")
         if [task["title"] for task in asked["dependants"]] != ["builder"]:
             night.violate("a revert names the tasks that built on it", asked["dependants"])
