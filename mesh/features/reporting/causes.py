@@ -40,7 +40,7 @@ _INCIDENTS: Final = {
     "check_failed": "pushed without a lander, and failed the check afterwards",
     "instructions_changed": "instructions changed: finished without a person's correction",
 }
-_HANDLED: Final = "see mesh diff TASK, and revert it if need be; then: mesh comment TASK TEXT"
+_HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
 #: The latest alerts that are listed.
 ALERTS_MAX: Final = 50
 _RAISED: Final = f"""
