@@ -52,6 +52,7 @@ def report(data: dict[str, Any]) -> str:
     lines += _listed(
         f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
     )
+    lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)
     if data.get("duplicates"):
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
@@ -129,8 +130,11 @@ def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
         how = task["landing"]["summary"] if task.get("landing") else ""
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")
         how = ", ".join(filter(None, (plain(how), "flagged" if task.get("flags") else "")))
-        link = f"  {pull['url']}" if (pull := task.get("pull_request")) else ""
-        lines += task_lines("  ", task, f"{how and f'  ({how})'}{link}", column=f"{took:>7}  ")
+        lines += task_lines("  ", task, how and f"  ({how})", column=f"{took:>7}  ")
+        if pull := task.get("pull_request"):
+            linked = f"{lines[-1]}  {pull['url']}"
+            is_short = cell_width(linked) <= terminal_width()
+            lines[-1:] = [linked] if is_short else [lines[-1], f"    {pull['url']}"]
     if total > len(shown):
         lines.append(f"  and {total - len(shown)} more: mesh list --stage done")
     return lines
@@ -144,6 +148,11 @@ def _listed(
     if len(tasks) > _TASKS_SHOWN:
         lines.append(f"  and {len(tasks) - _TASKS_SHOWN} more: mesh report --json")
     return ["", f"{title}: {len(tasks)}", *lines] if tasks else []
+
+
+def _revert(task: dict[str, Any]) -> str:
+    reason = truncate(plain(task["reason"]), 100)
+    return f"{reason and f'{reason}; '}by {task['revert']['short']}; now {task['stage']}"
 
 
 def _returns(task: dict[str, Any]) -> str:

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import re
 import sqlite3
 import time
 from contextlib import closing
@@ -73,6 +74,9 @@ def comparable(results):
 
 def corrected(release, results):
     """Apply the results that were wrong in the release, as the changelog lists them."""
+    # Workers are named by machine, and those of one machine share a cause.
+    text = re.sub(r"the worker with process id \d+ on", "a worker on", json.dumps(results))
+    results = json.loads(re.sub(r'("worker_paused [0-9a-f]+) \d+"', r'\1"', text))
     if release != "0.1.0":
         return results
     # A check is offered only to validators.

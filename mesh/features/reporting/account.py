@@ -11,6 +11,7 @@ from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
 from mesh.features.landing.receipts import LandingStatus
+from mesh.features.landing.revert_records import original_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
@@ -19,7 +20,7 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import iso
+from mesh.worknode.text import id_bytes, iso
 
 #: The latest completed tasks that are read, and as many others.
 READ_MAX: Final = 1_000
@@ -36,6 +37,14 @@ class ReturnedTask(WorknodeRef):
 
     stage: Stage | None
     returns: dict[str, int]
+    reason: str
+
+
+class RevertedTask(WorknodeRef):
+    """A task whose landing was taken back by the task `revert`."""
+
+    stage: Stage | None
+    revert: WorknodeRef
     reason: str
 
 
@@ -56,6 +65,7 @@ class Account(TypedDict):
     landings: dict[str, int]
     flagged: list[FlaggedTask]
     returned: list[ReturnedTask]
+    reverted: list[RevertedTask]
     goals: list[JudgedGoal]
     is_partial: bool
 
@@ -78,7 +88,9 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
         (done if is_counted else rest).append((own.ended_ms, root))
     goals = _goals(node.replica, filter(inside(node.replica.store, root), node.tasks.goals()))
+    reverted = list[RevertedTask]()
     for _, task in done:
+        reverted += _reverted_by(context, task)
         goals += _goals(node.replica, [task])
         outcome = outcome_of(node.replica, task)
         if outcome["landing"] is not None:
@@ -104,9 +116,20 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
         "flagged": flagged,
         "returned": returned,
+        "reverted": reverted,
         "goals": goals,
         "is_partial": max(count, others) > READ_MAX,
     }
+
+
+def _reverted_by(context: Context, revert: WorknodeId) -> list[RevertedTask]:
+    node, original = context.node, original_of(context.node.replica, revert)
+    task = id_bytes(original["task"]) if original else None
+    if not original or not task or not node.replica.store.exists(task) or not context.can_see(task):
+        return []
+    named, stage = reference(node.replica, task), node.tasks.stage(task, node.now().wall_ms)
+    by = reference(node.replica, revert)
+    return [{**named, "stage": stage, "revert": by, "reason": original["reason"]}]
 
 
 def _goals(replica: Replica, tasks: Iterable[WorknodeId]) -> list[JudgedGoal]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cli.output import query
 from mesh.core.errors import Denied, Precondition
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
@@ -55,6 +56,9 @@ def test_a_change_is_taken_back_and_lands_again(worker, origin, squash):
     step(two)
     assert files(origin) == ["b", "shared"] and sh(origin, "git show main:shared") == "start"
     assert one.client.show(undo)["landing"]["status"] == "checked"
+    report = one.client.call("report", {})
+    assert [(it["id"], it["revert"]["id"]) for it in report["reverted"]] == [(task, undo)]
+    assert f"by {undo[:8]}; now ready" in query.report(report)
     message = sh(origin, "git log -1 --format=%B main")
     assert "The reason: Wrong" in message and message.count("\nMesh-Task:") == 1
     assert not one.client.call("list", {"under": undo, "where": "status=active"})
