@@ -82,6 +82,8 @@ def set_(app: App, name: str, value: tuple[str, ...]) -> None:
     text = f"✓ {name} = {_text(shown)}{when}"
     if name == "profile":
         text = "\n  ".join((text, *_about_profile(values)))
+    if name == "notify" and shown and not settings.current(home).get("alerts"):
+        text += "\n  next: name where to send them: mesh config set alerts URL mailto:ADDRESS"
     app.done({"name": name, "value": shown, "from": source}, text)
 
 

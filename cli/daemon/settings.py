@@ -138,6 +138,13 @@ def _channels(value: Any) -> tuple[str, ...]:
     return tuple(map(str, value))
 
 
+def _topics(value: Any) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple):
+        raise TypeError('expected a list, such as ["needs-person", "finished"]')
+    choice = click.Choice(["needs-person", "finished"])
+    return tuple(dict.fromkeys(str(choice.convert(str(topic), None, None)) for topic in value))
+
+
 def _profile(value: Any) -> str:
     return str(click.Choice(list(PROFILES), case_sensitive=False).convert(str(value), None, None))
 
@@ -214,6 +221,14 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         _channels,
         [],
         "Alert channels: console, file:/PATH, https://…, mailto:ADDRESS.",
+        is_list=True,
+        is_up_option=False,
+        is_live=True,
+    ),
+    "notify": Setting(
+        _topics,
+        [],
+        "What else the alert channels are told: needs-person, finished.",
         is_list=True,
         is_up_option=False,
         is_live=True,

@@ -31,6 +31,7 @@ class Host:
     home: object
     network: Network
     calls: Calls | None = None
+    settings: dict = field(factory=dict)
     _scope: trio.CancelScope | None = None
     _stopped: trio.Event = field(factory=trio.Event)
     _nursery: trio.Nursery | None = None
@@ -44,7 +45,8 @@ class Host:
                 open_node(self.home, routes=_routes_of(self), **options) as node,
                 trio.open_nursery() as self._nursery,
             ):
-                for name, run in services(node, dict, programs=False, eager_index=False).items():
+                found = services(node, self.settings.copy, programs=False, eager_index=False)
+                for name, run in found.items():
                     self._nursery.start_soon(run_with_restart, node, name, run)
                 await trio.sleep(0.01)
                 self.calls = Calls(node, trio.Event())

@@ -122,7 +122,7 @@ async def notify(context: Context, task_id: WorknodeId, text: str) -> None:
     if file_requests.requested(context, task_id):
         remedy = f"mesh review {short} --approve, or --reject TEXT"
     node.log(Log("warning", "task.asked", (("task", id_text(task_id)),)))
-    notify_people(node, title, remedy)
+    notify_people(node, title, remedy, has_notice=True)
     # A caller that is confined to the task itself may not create anything beside it.
     for container in (parent, task_id):
         with suppress(Denied):

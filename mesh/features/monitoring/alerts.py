@@ -17,11 +17,13 @@ class Problem:
     A problem that a health check found, and how to fix it.
 
     `subject` distinguishes several problems found by one check; for example, it names a process.
+    With `has_notice`, channels that are told what needs a person get no alert about it.
     """
 
     subject: str
     found: str
     remedy: str
+    has_notice: bool = False
 
 
 @frozen

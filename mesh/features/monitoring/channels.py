@@ -5,12 +5,19 @@ from __future__ import annotations
 import html
 import json
 import os
+import re
 import sys
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
+from mesh.core.effects import Log
 from mesh.operations.version import VERSION
+from mesh.worknode.redaction import redacted
+from mesh.worknode.text import iso
+
+if TYPE_CHECKING:
+    from mesh.node.node import Node
 
 #: Timeout for each step of a delivery.
 TIMEOUT_S: Final = 10.0
@@ -22,6 +29,15 @@ CONSOLE: Final = "console"
 FILE: Final = "file:"
 MAIL: Final = "mailto:"
 WEB: Final = ("http://", "https://")
+#: A zero-width space ends a mention, and is not seen.
+_BREAK: Final = "\u200b"
+#: `@channel` and `<@ID>` in Mattermost, Discord and Zulip, but not `git@host`; `<!here>` in Slack,
+#: `<at>` in Teams, and `<users/all>` in Google Chat.
+_MENTION: Final = re.compile(
+    r"(?<![a-z0-9])@|@(?=everyone|here)|<(?=[!#]|/?at\b|users/)", re.IGNORECASE | re.ASCII
+)
+#: Control characters other than the newline, line separators, and halves of surrogate pairs.
+_UNPRINTABLE: Final = re.compile(r"[\x00-\x09\x0b-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]")
 
 
 def is_channel(text: str) -> bool:
@@ -30,6 +46,31 @@ def is_channel(text: str) -> bool:
         return "@" in text
     is_file = text.startswith(FILE + "/")
     return text == CONSOLE or is_file or (text.startswith(WEB) and bool(urlsplit(text).hostname))
+
+
+def is_remote(channel: str) -> bool:
+    """Whether *channel* is the same place for every node that has it."""
+    return channel.startswith((MAIL, *WEB))
+
+
+def payload_of(node: Node, check: str, severity: str, found: str, remedy: str) -> dict[str, Any]:
+    """Return what `deliver` sends."""
+    return {
+        "at": iso(node.now().wall_ms),
+        "mesh": node.replica.name,
+        "node": node.name or node.node_key.hex()[:8],
+        "check": check,
+        "severity": severity,
+        "state": "raised",
+        "found": redacted(node.replica, found),
+        "remedy": remedy,
+    }
+
+
+def undelivered(channel: str, error: Exception) -> Log:
+    """Return the log event of a failed delivery, without the address, which may be a secret."""
+    fields = (("channel", channel.partition(":")[0]), ("error", f"{type(error).__name__}: {error}"))
+    return Log("error", "alert.not_delivered", fields)
 
 
 def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
@@ -41,6 +82,7 @@ def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
     Raises:
         OSError: The receiver did not accept the alert.
     """
+    alert = {key: _UNPRINTABLE.sub(" ", text) for key, text in alert.items()}
     if channel == CONSOLE:
         print(_summary(alert), file=sys.stderr, flush=True)  # noqa: T201 - the console channel
     elif channel.startswith(FILE):
@@ -56,15 +98,20 @@ def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
 def _summary(alert: dict[str, Any]) -> str:
     if alert["state"] == "over":
         return f"over: {alert['found']}"
+    if "details" in alert:
+        return f"{alert['found']}\n{alert['details']}\n→ {alert['remedy']}"
     return f"{alert['severity'].upper()}: {alert['found']} — {alert['remedy']}"
 
 
 def _post(url: str, alert: dict[str, Any]) -> None:
     """POST an alert to a webhook, with the JSON keys that Slack, Mattermost and Discord need."""
-    import urllib.request  # noqa: PLC0415 - slow to import
+    import http.client  # noqa: PLC0415 - slow to import
+    import urllib.error  # noqa: PLC0415 - as above
+    import urllib.request  # noqa: PLC0415 - as above
 
+    # An alert may quote a task's text, which must not become a link or mention anybody.
+    alert = {key: _MENTION.sub(rf"\g<0>{_BREAK}", text) for key, text in alert.items()}
     message = f"[{alert['mesh']}] {_summary(alert)}"
-    # An alert may quote a task's title, which must not become a link or mention a whole channel.
     body = alert | {
         "text": html.escape(message, quote=False),
         "content": message[:_DISCORD_CHARACTERS],
@@ -74,8 +121,19 @@ def _post(url: str, alert: dict[str, Any]) -> None:
     headers = {"Content-Type": "application/json", "User-Agent": f"worknode-mesh/{VERSION}"}
     data = json.dumps(body, ensure_ascii=False).encode()
     request = urllib.request.Request(url, data, headers)  # noqa: S310 - checked by `is_channel`
-    with urllib.request.urlopen(request, timeout=TIMEOUT_S):  # noqa: S310 - as above
-        pass
+
+    class Redirects(urllib.request.HTTPRedirectHandler):
+        def http_error_301(self, *_: object) -> None:
+            """Fail, since urllib would follow with a GET, and so lose the alert silently."""
+
+    try:
+        urllib.request.build_opener(Redirects).open(request, timeout=TIMEOUT_S).close()
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
+    except http.client.HTTPException as error:
+        # Its text may quote the address.
+        raise OSError(f"no valid HTTP exchange: {type(error).__name__}") from None
 
 
 def _send_mail(recipients: str, alert: dict[str, Any], server: str) -> None:
@@ -86,11 +144,17 @@ def _send_mail(recipients: str, alert: dict[str, Any], server: str) -> None:
 
     sender = recipients.partition(",")[0].strip()
     message = EmailMessage()
-    message["Subject"] = " ".join(f"[{alert['mesh']}] {alert['found'][:150]}".split())
+    # The library decodes `=?…?=` in a header, and would write a line break that is hidden in it.
+    subject = f"[{alert['mesh']}] {alert['found'][:150]}".replace("=?", "= ?")
+    message["Subject"] = " ".join(subject.split())
     message["To"] = recipients
     message["From"] = f"worknode-mesh <{sender}>"
     message["Date"] = formatdate(localtime=True)
-    message["Message-ID"] = make_msgid(domain=sender.rpartition("@")[2])
+    domain = sender.rpartition("@")[2]
+    # Mail programs show a repeated notice once.
+    message["Message-ID"] = (
+        f"<{alert['id']}@{domain}>" if "id" in alert else make_msgid(domain=domain)
+    )
     # RFC 3834: suppresses out-of-office replies.
     message["Auto-Submitted"] = "auto-generated"
     text = f"{_summary(alert)}\n\nReported by {alert['node']} at {alert['at']}.\n"

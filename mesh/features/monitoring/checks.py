@@ -17,7 +17,7 @@ from mesh.features.monitoring.peer_down import down_peers
 from mesh.features.policy.budgets import unknown_cost_warning, warning_of
 from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
-from mesh.features.reporting.causes import causes, headline
+from mesh.features.reporting.causes import SEPARATE, causes, headline
 from mesh.features.reporting.waits import Found, Waits
 from mesh.node.node import Node
 from mesh.observe.processes import own_memory
@@ -51,7 +51,7 @@ class Check:
         severity: The severity of its alerts.
         after_s: How long a problem must persist before it raises an alert.
         cool_down_s: The minimum time between alerts for the same problem.
-        is_shared: Whether every node finds the same problems; see `monitor.is_sender`.
+        is_shared: Whether every node finds the same problems; see `senders`.
     """
 
     name: str
@@ -166,7 +166,12 @@ def _problem(found: Found) -> Problem:
 async def _landing(node: Node, _: str) -> list[Problem]:
     await node.settled()
     return [
-        Problem(cause["key"], headline(cause), cause["hint"] or "see mesh report")
+        Problem(
+            cause["key"],
+            headline(cause),
+            cause["hint"] or "see mesh report",
+            cause["code"] in SEPARATE,
+        )
         for cause in await causes(Context(node, is_running=True), node.replica.store.root)
         if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused"}
     ]

@@ -3,32 +3,31 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 import trio
 
-from capability.ids import NodeKey, digest
 from crdt.classes import define, field
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
-from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.monitoring.alerts import Alert, Alerts, Problem
-from mesh.features.monitoring.channels import MAIL, WEB, deliver
+from mesh.features.monitoring.channels import deliver, payload_of, undelivered
 from mesh.features.monitoring.checks import CHECKS, Check
+from mesh.features.monitoring.notifier import Notifier, has_notices
 from mesh.features.monitoring.peer_down import (
     alert_writes,
     prune_peers,
     resolve_writes,
     stale_alert_writes,
 )
+from mesh.features.monitoring.senders import is_sender, publish_channels
 from mesh.features.reporting import paused_workers, setup_needed
 from mesh.node.node import Node
 from mesh.node.polling import poll
-from mesh.worknode.text import iso
 
 #: Delivery attempts per alert, and the first retry delay, which then grows eightfold.
 ATTEMPTS_MAX: Final = 4
@@ -39,8 +38,6 @@ CONCURRENT_ALERTS_MAX: Final = 64
 PUBLISH_S: Final = 5.0
 _PEERS: Final = "peers"
 _SHARED: Final = frozenset(check.name for check in CHECKS if check.is_shared)
-_CHANNELS_FIELD: Final = "_alert_channels"
-_CHANNEL_DOMAIN: Final = b"worknode-mesh alert channel"
 
 
 @define(eq=False)
@@ -64,6 +61,7 @@ class Monitor:
             self._nursery = nursery
             for check in CHECKS:
                 nursery.start_soon(self._repeat, check)
+            nursery.start_soon(Notifier(self.node, self.settings).run)
             await poll(self.node, "profile", self._publish, PUBLISH_S, starts_now=True)
 
     async def _publish(self) -> None:
@@ -71,7 +69,10 @@ class Monitor:
         with suppress(Denied):
             await paused_workers.publish(self.node)
             await setup_needed.publish(self.node)
-            await publish_channels(self.node, self.settings().get("alerts", ()))
+            settings = self.settings()
+            await publish_channels(
+                self.node, settings.get("alerts", ()), settings.get("notify", ())
+            )
 
     async def _repeat(self, check: Check) -> None:
         async def step() -> None:
@@ -95,20 +96,14 @@ class Monitor:
     def dispatch(self, alert: Alert) -> None:
         """Start sending *alert* to each configured destination, such as a webhook or a mailbox."""
         problem, node = alert.problem, self.node
-        payload = {
-            "at": iso(node.now().wall_ms),
-            "mesh": node.replica.name,
-            "node": node.name or node.node_key.hex()[:8],
-            "check": alert.check,
-            "severity": alert.severity,
-            "state": "over" if alert.is_over else "raised",
-            "found": problem.found,
-            "remedy": problem.remedy,
-        }
+        payload = payload_of(node, alert.check, alert.severity, problem.found, problem.remedy)
+        payload |= {"state": "over"} if alert.is_over else {}
         settings, nursery = self.settings(), self._nursery
         assert nursery is not None, "it runs"
         for channel in settings.get("alerts", ()):
             if alert.check in _SHARED and not is_sender(node, channel):
+                continue
+            if problem.has_notice and has_notices(node, settings, channel):
                 continue
             if self._in_flight < CONCURRENT_ALERTS_MAX:
                 server = settings.get("mail_server", "localhost")
@@ -128,7 +123,7 @@ class Monitor:
         try:
             await self.node.submit(records)
         except MeshError as error:
-            self._log_undelivered("the mesh", error)
+            self.node.log(undelivered("the mesh", error))
 
     async def _deliver(self, channel: str, payload: dict[str, Any], mail_server: str) -> None:
         self._in_flight += 1
@@ -140,18 +135,13 @@ class Monitor:
                     )
                 except (OSError, ValueError) as error:
                     if number == ATTEMPTS_MAX - 1:
-                        self._log_undelivered(channel.partition(":")[0], error)
+                        self.node.log(undelivered(channel, error))
                         return
                     await trio.sleep(RETRY_S * 8**number)
                 else:
                     return
         finally:
             self._in_flight -= 1
-
-    def _log_undelivered(self, channel: str, error: Exception) -> None:
-        # Log only the channel type, because the rest of the address may be a secret.
-        fields = (("channel", channel), ("error", f"{type(error).__name__}: {error}"))
-        self.node.log(Log("error", "alert.not_delivered", fields))
 
 
 async def run_check(node: Node, check: Check, backup_folder: str) -> list[Problem]:
@@ -181,48 +171,14 @@ async def run_monitor(
         node.services.remove(Monitor)
 
 
-def notify_people(node: Node, message: str, remedy: str) -> None:
-    """Send an alert that a person's attention is needed."""
+def notify_people(node: Node, message: str, remedy: str, *, has_notice: bool = False) -> None:
+    """Send an alert that a person's attention is needed; see `Problem.has_notice`."""
     monitor = node.services.find(Monitor)
     if monitor is not None:
-        monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy)))
+        monitor.dispatch(Alert("escalation", "high", Problem("", message, remedy, has_notice)))
 
 
 def backup_folder_of(node: Node) -> str:
     """Return the node's backup folder, or "" if it has none or is not monitored."""
     monitor = node.services.find(Monitor)
     return "" if monitor is None else monitor.backup_folder
-
-
-def _channel_digest(node: Node, channel: str) -> str:
-    return digest(_CHANNEL_DOMAIN, node.replica.mesh_id + channel.encode(errors="replace")).hex()[
-        :8
-    ]
-
-
-async def publish_channels(node: Node, channels: Iterable[str]) -> None:
-    """List this node's webhooks and mailboxes in its profile, if they have changed."""
-    await node.settled()
-    names = sorted({_channel_digest(node, one) for one in channels if one.startswith((MAIL, *WEB))})
-    if names != (profile_field(node.replica, node.node_key, _CHANNELS_FIELD) or []):
-        await node.submit(
-            profile_writes(node.replica, _CHANNELS_FIELD, names or None, node_name=node.name)
-        )
-
-
-def is_sender(node: Node, channel: str) -> bool:
-    """
-    Return whether this node is the one to send *channel* an alert that every node raises.
-
-    All nodes find the same cause in their replicas. If several have the same webhook or mailbox,
-    only the responsive one with the lowest key sends to it. Each lists digests of its own in its
-    profile, since an address may be a secret.
-    """
-    name = _channel_digest(node, channel)
-
-    def has_channel(key: NodeKey) -> bool:
-        names = profile_field(node.replica, key, _CHANNELS_FIELD)
-        return isinstance(names, list) and name in names
-
-    others = (key for key in node.beats.alive(node.now()) if key < node.node_key)
-    return not any(map(has_channel, others))

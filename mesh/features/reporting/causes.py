@@ -41,6 +41,8 @@ _INCIDENTS: Final = {
     "instructions_changed": "instructions changed: finished without a person's correction",
 }
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
+#: Causes that raise one alert, although each of their tasks needs a decision of its own.
+SEPARATE: Final = frozenset({HELD, *_INCIDENTS})
 #: The latest alerts that are listed.
 ALERTS_MAX: Final = 50
 _RAISED: Final = f"""
@@ -85,13 +87,9 @@ async def causes(context: Context, root: WorknodeId, survey: Survey | None = Non
     await refresh_backlog(node, slices)
     groups, is_inside = _Groups(), inside(node.replica.store, root)
     waits = survey.waits if survey else Waits(context)
-    for task, flag in await incidents(context):
+    for task, incident in await incident_waits(context):
         if is_inside(task):
-            code, row = flag["code"], node.tasks.row(task)
-            at = iso(row.ended_ms if row else 0)
-            # Those of one hour probably have one cause. A later one deserves another alert.
-            hour = at.partition(":")[0]
-            groups.add(Found(new_wait(code, _INCIDENTS[code], _HANDLED, since=at), hour), task)
+            groups.add(incident, task)
     for state in target_states(context):
         groups.add_all(target_problems(state))
     groups.add_all(_unpublished_commits(context))
@@ -116,6 +114,18 @@ async def causes(context: Context, root: WorknodeId, survey: Survey | None = Non
         if cause["count"] == 1 and cause["code"] in {*KINDS, *_INCIDENTS}:
             cause["hint"] = cause["hint"].replace("TASK", cause["tasks"][0]["short"])
     return sorted(found_causes, key=lambda c: (not c["needs_person"], not c["is_alert"]))
+
+
+async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
+    """Return the done tasks that need a person. The hints have `TASK` in place of an id."""
+    found = []
+    for task, flag in await incidents(context):
+        code, row = flag["code"], context.node.tasks.row(task)
+        at = iso(row.ended_ms if row else 0)
+        # Those of one hour probably have one cause. A later one deserves another alert.
+        hour = at.partition(":")[0]
+        found.append((task, Found(new_wait(code, _INCIDENTS[code], _HANDLED, since=at), hour)))
+    return found
 
 
 async def _name_tasks(

@@ -8,18 +8,15 @@ import shutil
 import socketserver
 import ssl
 import subprocess
-import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.channels import deliver, is_channel
 from mesh.features.monitoring.checks import CHECKS, Check
+from tests.mesh.features.monitoring.receivers import receivers, serving
 
 PROBLEM = Problem("", "the disk takes nothing", "free space")
 PAYLOAD = {
@@ -68,73 +65,68 @@ def test_causes_of_one_check_are_distinguished() -> None:
     assert [alert.problem.subject for alert in alerts.update(check, both[:1], 1)] == ["b"]
 
 
-@contextmanager
-def _serving(server: socketserver.BaseServer) -> Iterator[int]:
-    thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-    thread.start()
-    try:
-        yield server.server_address[1]  # type: ignore[index, misc]
-    finally:
-        server.shutdown()
-        thread.join()
-        server.server_close()
-
-
 def test_file_and_webhook_get_the_same_alert(tmp_path: Path) -> None:
-    received: list[Any] = []
-
-    class Hook(BaseHTTPRequestHandler):
-        def do_POST(self) -> None:
-            received.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
-            assert self.headers["User-Agent"].startswith("worknode-mesh/")
-            self.send_response(204 if self.path == "/good" else 500)
-            self.end_headers()
-
-        def log_message(self, *_: object) -> None:
-            pass
-
-    with _serving(HTTPServer(("127.0.0.1", 0), Hook)) as port:
-        deliver(f"http://127.0.0.1:{port}/good", PAYLOAD, "")
-        with pytest.raises(OSError, match="500"):
-            deliver(f"http://127.0.0.1:{port}/bad", PAYLOAD, "")
-        deliver(f"http://127.0.0.1:{port}/good", PAYLOAD | {"found": "<!channel> " * 300}, "")
+    with receivers() as got:
+        deliver(got.url, PAYLOAD, "")
+        deliver(got.url, PAYLOAD | {"found": "long " * 1_000}, "")
     deliver(f"file:{tmp_path}/alerts", PAYLOAD, "")
     deliver(f"file:{tmp_path}/alerts", PAYLOAD, "")
     lines = (tmp_path / "alerts").read_text().splitlines()
     assert [json.loads(line) for line in lines] == [PAYLOAD, PAYLOAD]
-    plain, _, hostile = received
+    plain, long = got.posts
     assert plain.items() >= PAYLOAD.items()
     assert plain["text"] == plain["content"] and PAYLOAD["found"] in plain["text"]
-    assert "<" not in hostile["text"]
-    assert len(hostile["content"]) == 2_000 and hostile["allowed_mentions"] == {"parse": []}
+    assert len(long["content"]) == 2_000
 
 
-def test_email_includes_the_remedy() -> None:
-    lines: list[str] = []
+@pytest.mark.parametrize("status", [500, 429, 301, None])
+def test_a_webhook_that_has_not_taken_an_alert_is_an_error(status: int | None) -> None:
+    with receivers() as got:
+        got.status = status
+        with pytest.raises(OSError, match=str(status or "BadStatusLine")):
+            deliver(got.url, PAYLOAD, "")
 
-    class Mailbox(socketserver.StreamRequestHandler):
-        def handle(self) -> None:
-            self.wfile.write(b"220 here\r\n")
-            is_text = False
-            while line := self.rfile.readline():
-                lines.append(line.decode().strip())
-                if is_text:
-                    is_text = lines[-1] != "."
-                    self.wfile.write(b"" if is_text else b"250 taken\r\n")
-                    continue
-                is_text = lines[-1].lower() == "data"
-                if lines[-1].lower() == "quit":
-                    self.wfile.write(b"221 bye\r\n")
-                    return
-                self.wfile.write(b"354 go on\r\n" if is_text else b"250 yes\r\n")
 
-    with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
-        deliver("mailto:ops@example.com", PAYLOAD, f"smtp://127.0.0.1:{port}")
-    assert "rcpt TO:<ops@example.com>" in lines
-    assert "Subject: [acme] the disk takes nothing" in lines
-    assert any("free space" in line for line in lines)
-    assert {"Date", "Message-ID", "From", "To"} <= {line.partition(":")[0] for line in lines}
-    assert all(map(str.isascii, lines)), "the server did not offer 8BITMIME"
+def test_task_text_mentions_nobody() -> None:
+    mentions = (
+        *("<!channel>", "<!here|here>", "<!subteam^S1>", "<@U123>", "<#C123>", "<@&42>"),
+        *("@channel", "x.@ALL", "é@anna", "a@everyone", "@here", "@**all**"),
+        *("<at>Anna</at>", "<AT id=0>", "<users/all>"),
+    )
+    text = " ".join(mentions)
+    with receivers() as got:
+        deliver(got.url, PAYLOAD | {"found": text, "details": f"{text} &#64;all git@host"}, "")
+    (post,) = got.posts
+    assert [one for one in mentions if one in json.dumps(post, ensure_ascii=False)] == []
+    assert "<" not in post["text"] and "&#" not in post["text"]
+    assert post["allowed_mentions"] == {"parse": []}
+    assert post["found"].replace("\u200b", "") == text and "git@host" in post["text"]
+
+
+@pytest.mark.parametrize(
+    "title",
+    [
+        "a\r\nBcc: eve@example.com\r\n\r\nbody",
+        "a\u2028Bcc: eve@example.com\x85X: y\x00\ud800",
+        "=?utf-8?q?a=0D=0ABcc:_eve@example.com?=",
+        "ログイン画面" * 40,
+    ],
+    ids=["line break", "separators", "encoded word", "wide"],
+)
+def test_task_text_adds_no_mail_header(title: str) -> None:
+    with receivers() as got:
+        deliver("mailto:ops@example.com", PAYLOAD, got.mail_server)
+        deliver("mailto:ops@example.com", PAYLOAD | {"found": title}, got.mail_server)
+    plain, quoting = got.mails
+    assert quoting.keys() == plain.keys() and "\n" not in quoting["Subject"]
+    assert {"Date", "Message-ID", "From"} <= set(plain.keys()) and plain["To"] == "ops@example.com"
+    assert plain["Subject"] == "[acme] the disk takes nothing"
+    assert "free space" in plain.get_content()
+
+
+def test_task_text_does_not_control_the_console(capsys: pytest.CaptureFixture[str]) -> None:
+    deliver("console", PAYLOAD | {"found": "a\x1b[2J\rb"}, "")
+    assert "a [2J b" in capsys.readouterr().err
 
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="openssl is missing")
@@ -162,7 +154,7 @@ def test_password_is_sent_only_to_a_trusted_mail_server(
                 logins.append(base64.b64decode(secret.recv(1024).split()[2]))
                 secret.sendall(b"535 that is all\r\n")
 
-    with _serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
+    with serving(socketserver.TCPServer(("127.0.0.1", 0), Mailbox)) as port:
         server = f"smtp://ada%40example.com:a%2Fb@127.0.0.1:{port}"
         with pytest.raises(OSError, match="certificate verify failed"):
             deliver("mailto:ops@example.com", PAYLOAD, server)

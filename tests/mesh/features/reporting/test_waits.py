@@ -12,7 +12,7 @@ from cli import overview
 from cli.output import memory, monitoring, query, tree
 from cli.output import tasks as shortcuts
 from cli.worker.lifecycle import _lines
-from mesh.features.monitoring import monitor
+from mesh.features.monitoring import monitor, senders
 from mesh.features.monitoring.alerts import Alerts, Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.peer_down import alert_writes, resolve_writes
@@ -211,13 +211,13 @@ async def test_one_node_sends_to_a_channel_that_several_have(tmp_path: Path) -> 
     shared, own = "https://hooks.example.invalid/secret", "mailto:ben@example.invalid"
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
-        await monitor.publish_channels(anna.node, [shared, "console"])
-        await monitor.publish_channels(ben.node, [shared, own, "console"])
+        await senders.publish_channels(anna.node, [shared, "console"])
+        await senders.publish_channels(ben.node, [shared, own, "console"])
         await mesh.agree(anna, ben)
         nodes = anna.node, ben.node
         await until(
             lambda: all(node.beats.alive(node.now()).keys() - {node.node_key} for node in nodes)
         )
-        assert sum(monitor.is_sender(node, shared) for node in nodes) == 1
-        assert all(monitor.is_sender(node, "console") for node in nodes)
-        assert monitor.is_sender(ben.node, own)
+        assert sum(senders.is_sender(node, shared) for node in nodes) == 1
+        assert all(senders.is_sender(node, "console") for node in nodes)
+        assert senders.is_sender(ben.node, own)

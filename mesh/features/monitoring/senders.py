@@ -1,0 +1,56 @@
+"""
+Which node sends to a webhook or mailbox that several have.
+
+Each node lists digests of its own in its profile, since an address may be a secret. The responsive
+nodes with the same digest are ranked by their keys. A topic of notices has a digest of its own, so
+a node that has the channel but does not send that topic, such as an older one, has no rank in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from capability.ids import NodeKey, digest
+from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.features.monitoring.channels import is_remote
+from mesh.node.node import Node
+
+_FIELD: Final = "_alert_channels"
+_DOMAIN: Final = b"worknode-mesh alert channel"
+
+
+def channel_digest(node: Node, channel: str, topic: str = "") -> str:
+    address = f"{topic} {channel}" if topic else channel
+    return digest(_DOMAIN, node.replica.mesh_id + address.encode(errors="replace")).hex()[:8]
+
+
+async def publish_channels(node: Node, channels: Iterable[str], topics: Iterable[str] = ()) -> None:
+    """List this node's webhooks and mailboxes in its profile, if they have changed."""
+    await node.settled()
+    remote = list(filter(is_remote, channels))
+    names = sorted({channel_digest(node, one, topic) for topic in ("", *topics) for one in remote})
+    if names != (profile_field(node.replica, node.node_key, _FIELD) or []):
+        await node.submit(profile_writes(node.replica, _FIELD, names or None, node_name=node.name))
+
+
+def sender_rank(node: Node, channel: str, topic: str = "") -> int:
+    """
+    Count the responsive nodes that come before this one in sending to *channel*.
+
+    A node that has not listed the channel, as one that may only read cannot, comes after them all.
+    """
+    name = channel_digest(node, channel, topic)
+
+    def has_channel(key: NodeKey) -> bool:
+        names = profile_field(node.replica, key, _FIELD)
+        return isinstance(names, list) and name in names
+
+    is_listed = has_channel(node.node_key)
+    others = (key for key in node.beats.alive(node.now()) if key != node.node_key)
+    return sum(has_channel(key) for key in others if key < node.node_key or not is_listed)
+
+
+def is_sender(node: Node, channel: str) -> bool:
+    """Return whether this node is the one to send *channel* an alert that every node raises."""
+    return sender_rank(node, channel) == 0
