@@ -146,6 +146,7 @@ class Judge:
         is_connected = len(hosts) == len(night.machines) and not night.network.partitions
         if hosts:
             await night.goal.look(hosts[0])
+            await night.reports.look(hosts[0])
         # The other node may not have heard of a goal's subtasks.
         for task in list(night.tasks) if hosts else ():
             if hosts[0] is not night.machines[0].host and night.tasks[task] not in night.planned:
@@ -198,6 +199,7 @@ class Judge:
         where, tip = (night.machines[0].clone, "mesh/main") if is_mesh else (night.origin, "main")
         landings = self._landings(where, tip)
         night.reverts.audit(where, tip)
+        await night.reports.audit(landings)
         files = night.git(where, "ls-tree", "--name-only", tip).split()
         lines = night.git(where, "cat-file", "blob", f"{tip}:shared").split()
         for task, view in self.shown.items():

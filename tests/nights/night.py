@@ -34,6 +34,7 @@ from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
 from tests.nights.project import Project
+from tests.nights.reports import Reports
 from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
@@ -99,6 +100,7 @@ class Night:
         self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
         self.goal = Goal(self)
+        self.reports = Reports(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.reviews = Reviews(self)
         self.project = Project(self)

@@ -101,3 +101,13 @@ def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch)
     night.project.is_drawn, night.project.change, night.project.at_s = True, "person", 5
     with pytest.raises(Violation, match="a landing has passed the check of the file below it"):
         night.run()
+
+
+@pytest.mark.full
+def test_a_report_that_misses_finished_work_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.reporting.work._is_finished", lambda *_: False)
+    monkeypatch.setattr("tests.nights.reports.EVERY_S", 0)
+    night = Night(0, tmp_path, [], route="push", agent=None, has_gate=True)
+    night.reviews.is_drawn = False
+    with pytest.raises(Violation, match=r"the report's counts agree.*waits for a person"):
+        night.run()
