@@ -99,29 +99,33 @@ class _Run:
     def add(self, finding: Finding) -> None:
         self.trial.findings.append(finding)
 
+    def add_error(self, name: str, error: MeshError, otherwise: str = "") -> None:
+        remedy = "; ".join(filter(None, (error.hint, otherwise)))
+        self.add(Finding(name, False, error.message, remedy or "remove that cause"))
+
     @contextmanager
-    def step(self, name: str, otherwise: str = "") -> Iterator[None]:
-        """Turn an error of the block into the finding *name*; *otherwise* is a further remedy."""
+    def step(self, name: str) -> Iterator[None]:
+        """Turn an error of the block into the finding *name*."""
         try:
             yield
         except MeshError as error:
-            remedy = "; ".join(filter(None, (error.hint, otherwise)))
-            self.add(Finding(name, False, error.message, remedy or "remove that cause"))
+            self.add_error(name, error)
 
     def steps(self, resources: ExitStack) -> list[str]:
         """Run the steps that can run; return the patterns of the by-products."""
-        lander: Lander | None = None
-        target: Target | None = None
-        is_ready, patterns = False, list[str]()
-        with self.step("git"):
+        try:
             lander = self._lander(resources)
             target = self._target(lander)
-        with self.step("sandbox", "to work unconfined: git config mesh.sandbox false"):
-            self._confine(resources)
-            is_ready = True
-        # There is no fallback to running the repository's code unconfined.
-        if not (is_ready and target and lander):
+        except MeshError as error:
+            self.add_error("git", error)
             return []
+        try:
+            self._confine(resources)
+        except MeshError as error:
+            # There is no fallback to running the repository's code unconfined.
+            self.add_error("sandbox", error, "to work unconfined: git config mesh.sandbox false")
+            return []
+        patterns: list[str] = []
         with self.step("forge"):
             self._forge(target)
         if self.settings.value("pull-request") and self.sandbox is None:
