@@ -54,7 +54,7 @@ def test_confined_it_resumes_after_a_question_and_climbs_after_a_failure(
     sandbox.machine.ok("update", sandbox.task, "--set", "max_retries=1")
     options = ("--sandbox", *LAND, "--model", low, "--escalate", high)
     model.script = [
-        programs.shell(agent, "echo 1234 | rev; touch ~/litter"),
+        programs.shell(agent, "echo 1234 | rev; sh -c 'touch ~/litter'"),
         Text("QUESTION: Who?"),
     ]
     run = sandbox.work(agent, *options)
@@ -64,7 +64,7 @@ def test_confined_it_resumes_after_a_question_and_climbs_after_a_failure(
         Text("FAILED: Too hard."),
         # Codex has the old model compact a conversation before another one gets it.
         *[Text("I have seen 4321.")] * (agent == "codex"),
-        programs.shell(agent, "test -e ~/litter || echo hi > hi"),
+        programs.shell(agent, "sh -c 'test -e ~/litter' || echo hi > hi"),
         Text("DONE: Added hi."),
     ]
     run = sandbox.work(agent, *options)
@@ -94,7 +94,8 @@ def test_unconfined_a_lost_and_an_overlong_session_use_no_attempt(sandbox, agent
     work(Text("QUESTION: Who else?"))
     assert "Everybody" in model.requests[0] and "continues in a new" not in model.requests[0]
     model.refuse = lambda body: programs.overflow(agent) if "continues in a new" in body else None
-    work(Text("QUESTION: And who?"))
+    # An agent may first try to compact the session, which takes a step.
+    work(*[Text("QUESTION: And who?")] * 4)
     attempts = sandbox.show()["attempts"]
     assert len({attempt["agent_session"] for attempt in attempts}) == 3
     assert all(attempt["model"] for attempt in attempts)

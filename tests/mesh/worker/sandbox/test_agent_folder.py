@@ -1,0 +1,32 @@
+"""The folder of a `custom` agent under each kind of confinement."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.mesh.worker.sandbox.site import MARKS
+
+pytestmark = MARKS
+
+AGENT = """
+echo "$MESH_MODEL" >> "$MESH_TASK_STATE_DIR/models"
+case $MESH_MODEL in
+  small) echo 'FAILED: Too hard.';;
+  large) exit 75;;
+  *) echo DONE: $(cat "$MESH_TASK_STATE_DIR/models");;
+esac
+"""
+
+
+@pytest.mark.parametrize("tool", ["bubblewrap", "srt", "wrap"])
+def test_it_lasts_through_a_failure_and_a_fallback(site, tool):
+    site.use("srt" if tool == "srt" else "bubblewrap")
+    site.start_node()
+    task = site.machine.ok("create", "Greet")["id"]
+    confinement = ("--wrap", "env") if tool == "wrap" else ("--sandbox",)
+    models = ("--model", "small", "--escalate", "large", "--fallback", "custom:spare")
+    run = site.work(*confinement, *models, "--agent", "custom", "--", "sh", "-c", AGENT)
+    shown = site.machine.ok("show", task)
+    assert shown["result"]["text"] == "small large spare", run
+    assert [attempt["outcome"] for attempt in shown["attempts"]] == ["failed", "released", "done"]
+    assert [(it["confined"], bool(it["folder"])) for it in shown["sessions"]] == [(True, True)]
