@@ -17,19 +17,20 @@ if TYPE_CHECKING:
     from mesh.worker.forge.settings import ForgeSettings
     from mesh.worker.forge.writer import Writer
 
-_NAMES: Final = ("pull_request", "merge", "issues", "forge_url", "forge_poll")
+_NAMES: Final = ("pull_request", "merge", "open_stacks", "issues", "forge_url", "forge_poll")
 
 
 def take_forge_settings(
     options: dict[str, Any], *, take_over: bool = False
 ) -> ForgeSettings | None:
     """Remove these options from *options*. With --pull-request, withhold the tokens from now on."""
-    is_wanted, merge, label, url, poll_s = map(options.pop, _NAMES)
+    given = {name: options.pop(name) for name in _NAMES}
+    is_wanted, merge, open_stacks, label, url, poll_s = given.values()
     source = click.get_current_context().get_parameter_source
     typed = [name for name in _NAMES if source(name) is ParameterSource.COMMANDLINE]
     if not is_wanted:
-        for name in ("merge", "issues", "forge_url"):
-            if name in typed and {"merge": merge, "issues": label, "forge_url": url}[name]:
+        for name in ("merge", "open_stacks", "issues", "forge_url"):
+            if name in typed and given[name]:
                 raise UsageError(
                     f"--{name.replace('_', '-')} needs --pull-request", hint="add --pull-request"
                 )
@@ -38,6 +39,8 @@ def take_forge_settings(
         return None
     if options["target"] is None:
         raise UsageError("--pull-request needs a target", hint="name one: --land BRANCH")
+    if open_stacks and "open_stacks" in typed and not options.get("stack", True):
+        raise UsageError("--open-stacks needs --stack", hint="add --stack")
     if label and ("," in label or not label.strip() or len(label.encode()) > 200):
         raise UsageError(
             f"{label!r:.60} is not one label", hint="name one label, without a comma: --issues mesh"
@@ -49,6 +52,7 @@ def take_forge_settings(
         url=url or None,
         poll_s=poll_s,
         merge=merge,
+        open_stacks=open_stacks,
         label=label.strip() if label else None,
         take_over=take_over,
     )

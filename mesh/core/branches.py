@@ -7,6 +7,8 @@ from typing import Final
 #: Characters of a task's id by which its branches and its folder are named.
 ID_CHARACTERS: Final = 8
 _SLUG_CHARACTERS: Final = 40
+#: Released writers act only on pull requests from `mesh/ID.pr`, so stacked ones end in this.
+STACK_SUFFIX: Final = "stack"
 #: Starts the note that a worker adds to a result when it has committed the command's files.
 COMMITTED_NOTE: Final = "Committed leftover changes to "
 
@@ -14,6 +16,11 @@ COMMITTED_NOTE: Final = "Committed leftover changes to "
 def prefix_of(task_id: str) -> str:
     """Return the common prefix of the names of a task's git branches, such as `mesh/4ozx4c3n`."""
     return f"mesh/{task_id[:ID_CHARACTERS]}"
+
+
+def is_stack_branch(name: str) -> bool:
+    """Return whether *name* is the branch of a pull request that was opened in a stack."""
+    return name.partition(".")[2].partition("-")[0] == STACK_SUFFIX
 
 
 def branch_of(task_id: str, title: str) -> str:

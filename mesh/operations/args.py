@@ -421,6 +421,7 @@ class ForgeWriterArgs(TypedDict):
     repository: str
     duty: str
     merges: bool
+    stacks: bool
     take_over: bool
     resign: bool
 
@@ -650,6 +651,7 @@ class LandingQueueArgs(TypedDict):
     repository: str | None
     via: str | None
     pull_request: bool
+    stacks: Literal["follow", "open"] | None
     instead_of: str | None
     under: str | None
     claimed: bool

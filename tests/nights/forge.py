@@ -57,6 +57,7 @@ class Forge:
         red = random.choice(("failure", "invalid", "failure" if site.lacks else "timeout"))
         forge = cls(night, random, random.choice(("bot", "owner")), red, random.choice((0, 0, 60)))
         site.on_merge = forge._on_merge
+        night.stacks.furnish()
         return forge
 
     async def attend(self):
@@ -117,14 +118,18 @@ class Forge:
 
     def _attend(self, number, pull):
         night, site, head = self.night, self.night.site, pull["head"]["sha"]
-        self._run_ci(head)
-        if self.random.random() < 0.5:
+        if night.stacks.runs_ci(number):
+            self._run_ci(head)
+        if self.random.random() < 0.5 or night.clock.now() < night.stacks.morning_s:
             return
-        if (number, head) not in self._reviewed:
-            self._reviewed.add((number, head))
+        if (state := (number, head, pull["base"]["ref"])) not in self._reviewed:
+            self._reviewed.add(state)
             self._review(number, pull)
         elif number in site.unresolved:
             site.unresolved.discard(number)
+        elif site.is_stacked(number):
+            if self._is_ready(number):
+                night.stacks.merge_down(number)
         elif self._is_ready(number) and not night.options.merge:
             self._merge(number, head)
         elif self._is_ready(number) and self._is_told(number, "removed from the merge queue"):
@@ -171,6 +176,7 @@ class Forge:
     def _on_merge(self, number, commit):
         night, site = self.night, self.night.site
         self.merges[commit] = site.pulls[number]["title"]
+        night.stacks.on_merge(number, commit)
         if not self._is_green(number):
             night.violate("a pull request is merged only after its CI has passed", number)
         if self._is_disputed(number):
@@ -180,6 +186,7 @@ class Forge:
 
     def suspicions(self, shown):
         """Yield the waits whose reason is not true now, and for how long they may lag."""
+        yield from self.night.stacks.suspicions(shown)
         for task, view in shown.items():
             if (wait := view["wait"]) and wait["code"] == "pull_request":
                 reason = wait["message"].partition(") ")[2]
@@ -188,12 +195,14 @@ class Forge:
 
     def _is_true(self, number, reason):
         site = self.night.site
+        if self.night.stacks.is_true(number, reason):
+            return True
         if (pull := site._current(number))["state"] != "open":
             return False
         ci, state = self._tested.get(pull["head"]["sha"]), site.merge_state(number)
         reasons = {
             "waits for (the rest of )?CI|waits for test, which": ci in {None, "pending"},
-            "still fails|fails test, which fails on main too": ci == self.red,
+            r"still fails|fails test, which fails on \S+ too": ci == self.red,
             "still conflicts": state == "dirty",
             "waits for a review": "APPROVED" not in site.verdicts(number),
             "waits for another review": self._is_disputed(number),
@@ -207,7 +216,9 @@ class Forge:
 
     def audit(self):
         night, pulls = self.night, self.night.site.pulls
-        branches = Counter(pull["head"]["ref"] for pull in pulls.values())
+        # One that went into a branch which was then left behind is replaced.
+        counted = (pull for number, pull in pulls.items() if number != night.stacks.carried)
+        branches = Counter(re.sub(r"\.stack", ".pr", pull["head"]["ref"]) for pull in counted)
         if max(branches.values(), default=0) > 1:
             night.violate("a task has one pull request", branches)
         for number in sorted(self._remarked):

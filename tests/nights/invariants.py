@@ -245,10 +245,14 @@ class Judge:
         if view["stage"] != "done":
             self._require(view["id"] in self.cancelled, "every task is done or cancelled", name)
             return
+        is_carried = night.stacks.is_carried(task.title)
         has_work = task.title in files and (task.title in lines or not task.shares)
-        self._require(landings and has_work, "a task that is done is on the target", name)
+        self._require(
+            (landings or is_carried) and has_work, "a task that is done is on the target", name
+        )
         status = is_reported and view["landing"]["status"]
         is_checked = status == "checked" or (status == "merged" and night.site is not None)
+        is_checked |= is_carried and status == "no_changes"
         self._require(is_checked, "a checked landing reads as checked", f"{name}: {status}")
         is_allowed = view["id"] in night.people.approved or not (
             task.is_protected or night.options.has_gate
@@ -285,6 +289,7 @@ class Judge:
         for number, pull in night.site.pulls.items() if night.site else ():
             if pull["state"] == "open":
                 yield f"pull request #{number}"
+        yield from night.stacks.leftovers()
 
     def _audit_machine(self, machine):
         night, name = self.night, machine.name

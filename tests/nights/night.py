@@ -38,6 +38,7 @@ from tests.nights.reports import Reports
 from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
+from tests.nights.stacks import Stacks
 from tests.nights.virtual import VirtualClock, VirtualProcess
 
 #: Above every real process id.
@@ -99,6 +100,7 @@ class Night:
         self._time = trio.testing.MockClock(autojump_threshold=0)
         self.clock, self.network = VirtualClock(self._time, self._on_crash), Network()
         self.agent, self.people, self.judge = Agent(self), People(self), Judge(self)
+        self.stacks = Stacks(self)
         self.goal = Goal(self)
         self.reports = Reports(self)
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
@@ -204,7 +206,7 @@ class Night:
 
     async def _keep_running(self, machine, arguments):
         """Start a command, and again whenever it has ended, as a service manager would."""
-        arguments = self.project.bare(arguments)
+        arguments = self.stacks.command(self.project.bare(arguments))
         while True:
             while machine.ills["down"] or machine.host.calls is None:  # noqa: ASYNC110
                 await trio.sleep(1)

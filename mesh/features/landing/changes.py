@@ -13,6 +13,7 @@ from mesh.core.branches import branch_of
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
+from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import PullRequestRecord, record_of
 from mesh.features.landing.records import (
     Change,
@@ -78,6 +79,7 @@ class StartingPoint(TypedDict):
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
         reverted: Its latest landing has been taken back.
+        place: Set if it builds on a stacked pull request, or has one.
     """
 
     branch: str | None
@@ -90,6 +92,7 @@ class StartingPoint(TypedDict):
     is_reviewed: bool
     reverted: Reverted | None
     pull_request: PullRequestRecord | None
+    place: Place | None
 
 
 async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
@@ -105,6 +108,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
     branch = text_in(read_fields(replica, task_id).register(NS_PLAIN, "branch"))
     recorded = branch or branch_of(id_text(task_id), title_of(replica, task_id))
     writes += branch_writes(context, task_id, recorded)
+    pull_request = record_of(replica, task_id)
     if args["target"] is not None:
         earlier = target_of(replica, task_id)
         target: Target = {
@@ -118,6 +122,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
             "round": reopened_hlc(task_state),
             "pull_request": args["pull_request"]
             or (earlier is not None and earlier["pull_request"]),
+            "is_stacked": pull_request is not None and pull_request["is_stacked"],
         }
         writes.append(target_write(task_id, target))
     stack = list(_stack(context, task_id, args["target"]))
@@ -141,7 +146,8 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "is_refused": _is_refused(context, task_id),
         "is_reviewed": bool(gates_of(context, task_id)),
         "reverted": reverted(replica, task_id),
-        "pull_request": record_of(replica, task_id),
+        "pull_request": pull_request,
+        "place": Stacks(context).to_build_on(task_id, [other["id"] for other in stack]),
     }
 
 

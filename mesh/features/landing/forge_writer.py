@@ -60,12 +60,13 @@ async def assume(context: Context, args: ForgeWriterArgs) -> WriterView:
     if process := read_process(context.process):
         context.services.get(Candidates).resigned[process] = args["resign"]
     age_ms = _age_ms(stored, now_ms)
-    outranks = args["take_over"] or (args["merges"] and not stored.get("merges"))
+    rank = {"merges": args["merges"], "stacks": args["stacks"]}
+    outranks = args["take_over"] or list(rank.values()) > [bool(stored.get(key)) for key in rank]
     is_kept = age_ms < EXPIRE_MS and not outranks and _is_alive(context, stored)
     if not is_mine and (is_kept or args["resign"]):
         return {"is_mine": False, "holder": text_in(stored.get("by"))}
     if args["resign"] or not is_mine or age_ms >= RENEW_MS:
-        value = {**own, "by": caller_name(context), "merges": args["merges"], "at_ms": now_ms}
+        value = {**own, "by": caller_name(context), **rank, "at_ms": now_ms}
         write = SetRegister(folder, NS_PLAIN, name, None if args["resign"] else from_json(value))
         # A member that is confined to a project cannot write the folder, and writes all the same.
         with suppress(Denied):

@@ -7,12 +7,14 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
+from mesh.core.branches import is_stack_branch
 from mesh.core.errors import Conflict
 from mesh.core.writes import AddToSet, Append, SetRegister, Write
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.landing.marked_tasks import MarkedTasks
+from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import (
     IssueLink,
     PullRequestRecord,
@@ -29,6 +31,7 @@ from mesh.features.landing.records import (
     describe,
     is_same_repository,
     landing_key,
+    landing_of,
     require_commit,
     target_of,
     target_write,
@@ -78,15 +81,25 @@ class ForgeTask(WorknodeRef):
     pull_request: PullRequestRecord | None
     issue: IssueLink | None
     wait: Wait | None
+    place: Place
+    landing: Landing | None
 
 
 class PullRequestBrief(TypedDict):
-    """What a pull request says about its task; `summary` is the agent's."""
+    """
+    What a pull request says about its task; `summary` is the agent's.
+
+    Attributes:
+        floors: As in `Place`.
+        landings: The commits with which the tasks that it was stacked on have landed.
+    """
 
     description: str
     acceptance: str
     summary: str
     usage: Usage
+    floors: list[str]
+    landings: list[str]
     pull_request: PullRequestRecord | None
     issue: IssueLink | None
 
@@ -103,7 +116,7 @@ async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]
     replica = context.node.replica
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     named = dict.fromkeys(t for name in args["named"] for t in by_prefix(replica.store, name)[:2])
-    found = []
+    found, stacks = [], Stacks(context)
     for task in filter(context.can_see, dict.fromkeys([*named, *linked_tasks.open()])):
         await slices.next()
         if task in named or _is_on_forge(replica, task):
@@ -113,11 +126,12 @@ async def tasks(context: Context, args: PullRequestTasksArgs) -> list[ForgeTask]
             if (under in path or is_archived) and is_same_repository(
                 target["repository"] if target else linked, args["repository"]
             ):
-                found.append(_task(context, task, is_archived=is_archived))
+                found.append(_task(stacks, task, is_archived=is_archived))
     return found
 
 
-def _task(context: Context, task_id: WorknodeId, *, is_archived: bool) -> ForgeTask:
+def _task(stacks: Stacks, task_id: WorknodeId, *, is_archived: bool) -> ForgeTask:
+    context = stacks.context
     node, replica = context.node, context.node.replica
     target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
     claim = lander_claim(context, task_id)
@@ -132,6 +146,8 @@ def _task(context: Context, task_id: WorknodeId, *, is_archived: bool) -> ForgeT
         "pull_request": record_of(replica, task_id),
         "issue": issue_of(replica, task_id),
         "wait": wait_of(context, task_id),
+        "place": stacks.place(task_id),
+        "landing": landing_of(replica, task_id),
     }
 
 
@@ -147,6 +163,8 @@ async def brief(context: Context, args: PullRequestBriefArgs) -> PullRequestBrie
         "acceptance": text(task_id, "acceptance_criteria"),
         "summary": summary_of(replica, task_id) or "",
         "usage": total_usage(counted_runs(replica, task_id)),
+        "floors": Stacks(context).floors(task_id),
+        "landings": Stacks(context).landings(task_id),
         "pull_request": record_of(replica, task_id),
         "issue": issue_of(replica, task_id),
     }
@@ -157,8 +175,12 @@ async def record(context: Context, args: PullRequestRecordArgs) -> WorkView:
     task_id, changes = resolve(replica, args["node"]), dict(args["fields"])
     delivery, target = current_delivery(replica, task_id), target_of(replica, task_id)
     holder, writes = replica.store.task_state(task_id).holder, list[Write]()
-    if target is not None and not target["pull_request"]:
-        writes.append(target_write(task_id, {**target, "pull_request": True}))
+    if target is not None:
+        is_stacked = target["is_stacked"] or is_stack_branch(str(changes.get("branch")))
+        if not target["pull_request"] or target["is_stacked"] != is_stacked:
+            marked = target.copy()
+            marked["pull_request"], marked["is_stacked"] = True, is_stacked
+            writes.append(target_write(task_id, marked))
     is_delivered = delivery is not None and delivery.document.get("commit") == args["delivered"]
     if delivery is not None and args["delivered"] and is_delivered:
         changes |= {"attempt": delivery.attempt, "delivered": args["delivered"]}
@@ -192,9 +214,10 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
         "merged": require_commit(args["head"]),
         "term": None,
     }
+    unstacked = {"base": args["branch"], "below": None}
     writes: list[Write] = [
         AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)),
-        record_write(context, task_id, {"state": "merged", "head": args["head"]}),
+        record_write(context, task_id, {"state": "merged", "head": args["head"], **unstacked}),
     ]
     later = delivery and commit_in(delivery.document.get("commit"))
     if later and stored["delivered"] not in {None, later}:

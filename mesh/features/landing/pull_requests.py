@@ -13,7 +13,7 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.branches import ID_CHARACTERS
+from mesh.core.branches import ID_CHARACTERS, is_stack_branch
 from mesh.core.writes import SetRegister, Write
 from mesh.features.landing.records import commit_in, mapping_at, text_in, texts_in
 from mesh.operations.context import Context
@@ -69,6 +69,11 @@ class PullRequestRecord(PullRequestView):
         rounds: Returns for CI or reviews since a person last answered.
         has_turn: It was updated in order to merge next, so no other one is.
         turn_at_ms: When it got that turn.
+        is_stacked: It was opened in a stack. The remaining attributes are for those alone.
+        floors: The commits of `base` on which it was last put.
+        pushed: Its head as a writer left it; None once people have added commits.
+        has_strays: Its history has commits from below that have since been replaced there.
+        is_outdated: It needs another turn, because its base has changed.
     """
 
     branch: str
@@ -84,6 +89,11 @@ class PullRequestRecord(PullRequestView):
     rounds: int
     has_turn: bool
     turn_at_ms: int
+    is_stacked: bool
+    floors: list[str]
+    pushed: str | None
+    has_strays: bool
+    is_outdated: bool
 
 
 class IssueLink(TypedDict):
@@ -149,6 +159,11 @@ def record_of(replica: Replica, task_id: WorknodeId) -> PullRequestRecord | None
         "rounds": _count(stored.get("rounds")),
         "has_turn": stored.get("has_turn") is True,
         "turn_at_ms": _count(stored.get("turn_at_ms")),
+        "is_stacked": is_stack_branch(text_in(stored.get("branch")) or ""),
+        "floors": list(filter(commit_in, texts_in(stored.get("floors")))),
+        "pushed": commit_in(stored.get("pushed")),
+        "has_strays": stored.get("has_strays") is True,
+        "is_outdated": stored.get("is_outdated") is True,
     }
 
 
@@ -165,14 +180,21 @@ def record_write(context: Context, task_id: WorknodeId, changes: Mapping[str, Js
 
 
 def is_proposed(replica: Replica, task_id: WorknodeId, delivery: Delivery | None) -> bool:
-    """Return whether *delivery* is the one that the task's pull request has."""
+    """Return whether *delivery* is the one that the task's pull request has, on its base."""
     record = record_of(replica, task_id)
     return (
         record is not None
+        and not (record["is_stacked"] and record["is_outdated"])
         and delivery is not None
         and (record["attempt"], record["delivered"])
         == (delivery.attempt, delivery.document.get("commit"))
     )
+
+
+def is_empty(replica: Replica, task_id: WorknodeId, delivery: Delivery | None) -> bool:
+    """Return whether a writer has found that *delivery* adds nothing to the stack below it."""
+    empty = _stored(replica, task_id).get("empty")
+    return bool(delivery and empty and empty == delivery.document.get("commit"))
 
 
 def issue_of(replica: Replica, task_id: WorknodeId) -> IssueLink | None:

@@ -22,7 +22,8 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.landing import corrections, presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
-from mesh.features.landing.pull_requests import is_proposed, pull_request_of
+from mesh.features.landing.pull_request_stacks import Lower, Stacks
+from mesh.features.landing.pull_requests import is_empty, is_proposed, pull_request_of, record_of
 from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
@@ -79,6 +80,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
         lander: Who has claimed it; `is_held` means that this is not the caller.
         is_repair: It is meant to make a failing target pass.
         receipts: The commits for which landers have written a receipt.
+        below: The pull requests that its own is stacked on, from the bottom. `after` is then empty.
     """
 
     key: str
@@ -91,6 +93,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     lander: str | None
     is_repair: bool
     receipts: list[str]
+    below: list[Lower]
     wait: Wait | None
 
 
@@ -99,7 +102,7 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     presence.note_poll(context, args, under)
     queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
-    is_stopped = args["stopped"]
+    is_stopped, stacks = args["stopped"], Stacks(context)
     tasks = await stops.with_receipts(context) if is_stopped else backlog.parked(Stage.LANDING)
     if args["claimed"]:
         tasks = [task_id for task_id in tasks if lander_claim(context, task_id)]
@@ -112,33 +115,53 @@ async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery
             and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
             and is_same_repository(target["repository"], args["repository"])
             and (is_stopped or backlog.suspension(task_id) is None)
-            and _is_for_lander(context, task_id, target, delivery, args)
+            and _is_for_lander(stacks, task_id, target, delivery, args)
         ):
             # In the order of their claims, a later urgent task spoils no prediction.
             claim = lander_claim(context, task_id)
             rank = (0, claim.hlc) if claim else (1, backlog.priority(task_id), delivery.hlc)
             queued.append((rank, task_id, target, delivery))
     queued.sort(key=lambda entry: entry[:2])
-    return [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
+    found = [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
+    for (_, task_id, *_), listed in zip(queued, found, strict=False):
+        if args["pull_request"] and listed["after"]:
+            listed["after"], listed["below"] = [], stacks.place(task_id)["lower"]
+    return found
 
 
 def _is_for_lander(
-    context: Context,
+    stacks: Stacks,
     task_id: WorknodeId,
     target: Target,
     delivery: Delivery,
     args: LandingQueueArgs,
 ) -> bool:
     """Return whether a delivery needs the caller's kind of lander: one that pushes, or a writer."""
-    replica = context.node.replica
+    replica = stacks.context.node.replica
     if args["pull_request"]:
-        return not (
-            is_proposed(replica, task_id, delivery)
-            or delivered_change(context, task_id, delivery)["after"]
-        )
+        return _is_for_writer(stacks, task_id, delivery, args["stacks"])
     # A released worker drops the mark when it works on feedback.
     is_marked = target["pull_request"] or pull_request_of(replica, task_id) is not None
     return not is_marked or target["branch"] == args["instead_of"]
+
+
+def _is_for_writer(
+    stacks: Stacks, task_id: WorknodeId, delivery: Delivery, mode: str | None
+) -> bool:
+    replica = stacks.context.node.replica
+    record = record_of(replica, task_id)
+    is_stacked = record is not None and record["is_stacked"]
+    if is_stacked and mode is None:
+        return False
+    if is_proposed(replica, task_id, delivery):
+        # Its turn returns it, if what it is stacked on will not land.
+        return is_stacked and bool(delivered_change(stacks.context, task_id, delivery)["stale"])
+    if not delivered_change(stacks.context, task_id, delivery)["after"]:
+        return True
+    may_stack = is_stacked or (record is None and mode == "open")
+    return (
+        may_stack and not is_empty(replica, task_id, delivery) and stacks.place(task_id)["is_ready"]
+    )
 
 
 def _queued(
@@ -159,6 +182,7 @@ def _queued(
         **delivered_change(context, task_id, delivery),
         "is_repair": is_repair(replica, task_id, target["branch"]),
         "receipts": [receipt["commit"] for receipt in receipts_of(replica, task_id)],
+        "below": [],
         "wait": wait_of(context, task_id),
     }
 

@@ -18,7 +18,8 @@ from mesh.worknode.text import Json, from_json, id_text, to_json
 COMMITS: Final = "commits"
 #: A key that only a landing by a forge has: the tree of its commit, or "" if that is unknown.
 FORGE_TREE: Final = "forge_tree"
-#: Released landers know nothing of pull requests, but skip the tasks of another repository.
+#: Released landers know nothing of pull requests, but skip the tasks of another repository. So
+#: do released writers, which know nothing of stacks.
 _NO_REPOSITORY: Final = "0" * 40
 _COMMIT: Final = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
@@ -29,7 +30,8 @@ class Target(TypedDict):
 
     `repository` identifies the repository by its first commit. `checked` is true if a test command
     will have to pass before the merge. `round` is the timestamp at which the completed task was
-    last reopened, or 0 if it never was. With `pull_request`, only a merge on the forge lands it.
+    last reopened, or 0 if it never was. With `pull_request`, only a merge on the forge lands it;
+    `is_stacked` if that pull request was opened in a stack.
     """
 
     branch: str
@@ -42,6 +44,7 @@ class Target(TypedDict):
     protect: list[str]
     round: int
     pull_request: bool
+    is_stacked: bool
 
 
 class Change(TypedDict):
@@ -106,12 +109,13 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
     if (branch := text_in(stored.get("branch"))) is None:
         return None
     number, protect = stored.get("round"), stored.get("protect")
-    pull_request = stored.get("pull_request")
+    pull_request, stack = stored.get("pull_request"), stored.get("stack")
     return {
         "branch": branch,
         "via": text_in(stored.get("via")),
-        "repository": commit_in(pull_request or stored.get("repository")),
+        "repository": commit_in(stack or pull_request or stored.get("repository")),
         "pull_request": bool(pull_request),
+        "is_stacked": bool(stack),
         "checked": stored.get("checked") is True,
         "check": text_in(stored.get("check")),
         "protect": list(map(str, protect)) if isinstance(protect, list) else [],
@@ -120,11 +124,14 @@ def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
 
 
 def target_write(task_id: WorknodeId, target: Target) -> Write:
-    stored: dict[str, object] = {key: it for key, it in target.items() if key != "pull_request"}
+    marks = {"pull_request", "is_stacked"}
+    stored: dict[str, object] = {key: it for key, it in target.items() if key not in marks}
     if target["check"] is None:
         del stored["check"]
     if target["pull_request"]:
         stored |= {"repository": _NO_REPOSITORY, "pull_request": target["repository"] or True}
+        if target["is_stacked"]:
+            stored |= {"pull_request": _NO_REPOSITORY, "stack": stored["pull_request"]}
     return SetRegister(task_id, NS_PLAIN, LAND, from_json(stored))
 
 

@@ -204,7 +204,10 @@ def _on_forge(context: Context, task_id: WorknodeId, wait: Wait) -> Wait | None:
         return {**wait, "code": PULL_REQUEST, "message": message, "since": since}
     if delivery is not None and (after := delivered_change(context, task_id, delivery)["after"]):
         names = ", ".join(other[:8] for other in after[:5])
-        return {**wait, "code": "queued", "message": f"its pull request waits for {names} to land"}
+        message = f"its pull request waits for {names} to land"
+        if record is not None and record["is_stacked"]:
+            message = f"{describe(record)} is updated after those of {names}"
+        return {**wait, "code": "queued", "message": message}
     return None
 
 

@@ -205,11 +205,16 @@ _STEPS: Final = (
         "List the deliveries that wait to land on a branch: those that landers have claimed, and "
         "then by priority and age.",
         "a list of `id, short, title, key, commit, by, needs_check, is_held, lander, after, "
-        "is_repair, receipts, wait`",
+        "is_repair, receipts, below, wait`",
         _BRANCH,
         _REPOSITORY,
         _VIA,
         _flag("pull_request", "List those that are to be put into a pull request now."),
+        Argument(
+            "stacks",
+            choices=("follow", "open"),
+            help="Also list those that have a stacked pull request, or that can get one.",
+        ),
         _text(
             "instead_of",
             (

@@ -11,21 +11,21 @@ from typing import Final
 
 from attrs import evolve
 
-from mesh.core.branches import ID_CHARACTERS, prefix_of
+from mesh.core.branches import ID_CHARACTERS, STACK_SUFFIX, prefix_of
 from mesh.worker.forge.text import without_closing
 from mesh.worker.git.repository import Repository
 
-_BRANCH: Final = re.compile(rf"mesh/([a-z0-9]{{{ID_CHARACTERS}}})\.pr(?:-\d+)?")
+_BRANCH: Final = re.compile(rf"mesh/([a-z0-9]{{{ID_CHARACTERS}}})\.(?:pr|{STACK_SUFFIX})(?:-\d+)?")
 _IDENTITY: Final = [
     f"GIT_{role}_{part}" for role in ("AUTHOR", "COMMITTER") for part in ("NAME", "EMAIL", "DATE")
 ]
 _FORMAT: Final = "--format=%H%n%T%n%P%n%an%n%ae%n%ad%n%cn%n%ce%n%cd%n%B"
 
 
-def branch_for(key: str) -> str:
+def branch_for(key: str, *, is_stacked: bool = False) -> str:
     """Return the branch for a landing's *key*. A task that is reopened gets a new one."""
     task, _, reopened = key.partition("/")
-    return f"{prefix_of(task)}.pr{reopened and '-'}{reopened}"
+    return f"{prefix_of(task)}.{STACK_SUFFIX if is_stacked else 'pr'}{reopened and '-'}{reopened}"
 
 
 def task_of(branch: str) -> str | None:

@@ -85,6 +85,7 @@ class Observation:
         is_dequeued: The merge queue has dropped this head; what failed there is in *jobs*.
         has_turn: No other pull request has been updated in order to merge next.
         unknown_s: For how long the forge has given no merge state.
+        held: Why a stacked pull request cannot be merged whatever its state, if so.
     """
 
     pull: PullRequest
@@ -104,6 +105,7 @@ class Observation:
     is_dequeued: bool = False
     has_turn: bool = True
     unknown_s: float = 0.0
+    held: Wait | None = None
 
     @property
     def ci(self) -> str:
@@ -127,6 +129,16 @@ class Observation:
         """Return the reviews with *verdict* that are their authors' latest."""
         latest = {it.author: it for it in self.reviews if it.verdict is not Verdict.COMMENTED}
         return [review for review in latest.values() if review.verdict is verdict]
+
+    @property
+    def approvals(self) -> int:
+        """Whose approval counts is for the forge to say, so all do unless the rules name some."""
+        rules = self.rules
+        return sum(
+            (rules.approvers is None or it.author in rules.approvers)
+            and not (it.is_stale and rules.refuses_stale)
+            for it in self.standing(Verdict.APPROVED)
+        )
 
     @property
     def objectors(self) -> list[str]:
@@ -188,7 +200,7 @@ def decide(
 ) -> Return | Wait | Merge | Update:
     """Return the next action; with *merges*, a pull request need not wait for a person."""
     held = _for_findings(seen) or _for_results(seen, merges=merges) or _for_people(seen)
-    if held := held or _for_rules(seen):
+    if held := held or _for_stack(seen, merges=merges) or _for_rules(seen):
         return held
     if not merges:
         is_approved = seen.review == Verdict.APPROVED
@@ -272,10 +284,17 @@ def _for_people(seen: Observation) -> Wait | None:
     return None
 
 
+def _for_stack(seen: Observation, *, merges: bool) -> Wait | None:
+    """Ask for the review that the target will need, so that one pass does for a whole stack."""
+    is_due = seen.approvals < max(seen.rules.approvals, not merges)
+    if seen.held and not seen.held.needs_person and is_due:
+        return Wait("waits for a review")
+    return seen.held
+
+
 def _for_rules(seen: Observation) -> Wait | None:
     rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
-    # Whose approval counts is for the forge to say, so all are counted here.
-    approvals = len(seen.standing(Verdict.APPROVED))
+    approvals = seen.approvals
     if approvals < rules.approvals:
         count = f"{rules.approvals} approval{'s' * (rules.approvals > 1)}"
         return Wait(f"waits for a review: {base} requires {count}")

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.worker.forge.decisions import RELEASE, Observation
+from mesh.worker.forge.decisions import RELEASE, Observation, Wait
 from mesh.worker.forge.protocol import (
     Forge,
     Job,
@@ -63,7 +63,9 @@ class Evidence:
     has_ci: bool = False
     _rules: dict[str, tuple[float, Rules]] = field(factory=dict)
 
-    def observe(self, client: Client, record: PullRequestRecord, pull: PullRequest) -> Observation:
+    def observe(
+        self, client: Client, record: PullRequestRecord, pull: PullRequest, held: Wait | None
+    ) -> Observation:
         now_s, forge = client.clock.wall(), self.forge
         age_s = abs(now_s - record["head_at_ms"] / 1_000) if record["head"] == pull.head else 0
         jobs = forge.jobs(pull.head)
@@ -80,6 +82,10 @@ class Evidence:
             is_settled=age_s >= SETTLE_POLLS * self.poll_s,
         )
         self.has_ci |= bool(seen.jobs)
+        if held is not None:
+            # CI may run only once it is for the target.
+            rules = evolve(self._rules_of(client, self.server.branch), checks=())
+            return self._with_lower(evolve(seen, held=held, rules=rules))
         if seen.key("requested") in seen.seen and (failed := forge.dequeued(pull)) is not None:
             seen = evolve(seen, jobs=[*seen.jobs, *self._counted(failed)], is_dequeued=True)
         if self.merges or pull.merge_state is MergeState.BLOCKED:
@@ -146,6 +152,14 @@ class Evidence:
             and self.forge.can_write(comment.author)
             for comment in self.forge.comments(seen.pull.number)
         )
+
+    def _with_lower(self, seen: Observation) -> Observation:
+        """Add the jobs of the pull request below, whose failures are not this one's."""
+        if seen.ci != "failed" or (below := self.server.link.known(seen.pull.base)) is None:
+            return seen
+        jobs = self.forge.jobs(below)
+        late = [evolve(job, result=Result.PENDING) for job in seen.jobs]
+        return evolve(seen, target_jobs=jobs or late)
 
     def _with_target(self, client: Client, seen: Observation) -> Observation:
         pull = seen.pull

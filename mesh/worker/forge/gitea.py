@@ -92,11 +92,37 @@ class Gitea(Rest):
             return tuple(sorted(allowed, key=lambda it: it != found.get("default_merge_style")))
 
         path = self.path(f"/branches/{quote(branch)}")
-        approvals, is_protected = self.http.get(
-            path, lambda it: (int(it.get("required_approvals") or 0), bool(it.get("protected")))
+        approvals, is_protected, name = self.http.get(
+            path,
+            lambda it: (
+                int(it.get("required_approvals") or 0),
+                bool(it.get("protected")),
+                text(it.get("effective_branch_protection_name")),
+            ),
         )
         allowed = self.http.get(self.path(), methods)
-        return Rules(approvals=approvals, methods=allowed, is_protected=is_protected)
+        rules = Rules(approvals=approvals, methods=allowed, is_protected=is_protected)
+        # Only an administrator is told the name.
+        return self._with_approvers(rules, name) if name and approvals else rules
+
+    def _with_approvers(self, rules: Rules, name: str) -> Rules:
+        """Gitea judges an approval by the base that it was given on (go-gitea/gitea 38319)."""
+
+        def parse(found: Any) -> tuple[bool, bool, set[str], set[str]]:
+            users, teams = (found[f"approvals_whitelist_{key}"] for key in ("username", "teams"))
+            flags = found["dismiss_stale_approvals"], found["enable_approvals_whitelist"]
+            return *flags, set(map(text, users or ())), set(map(text, teams or ()))
+
+        with unless(403, 404):
+            path = self.path(f"/branch_protections/{quote(name, safe='')}")
+            refuses_stale, is_limited, users, teams = self.http.get(path, parse)
+            rules = evolve(rules, refuses_stale=refuses_stale)
+            for team in teams and self.http.pages(
+                self.path("/teams"), lambda it: int(it["id"]) if it["name"] in teams else None
+            ):
+                users.update(self.http.pages(f"/teams/{team}/members?limit=100", login))
+            return evolve(rules, approvers=frozenset(users) if is_limited else None)
+        return rules
 
     def dequeued(self, pull: PullRequest) -> None:
         """Gitea has no merge queue."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Self
 
 from attrs import define, evolve
 
-from mesh.core.errors import Unavailable
+from mesh.core.errors import Conflict, Unavailable
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.protocol import Forge, PullRequest, State
@@ -16,9 +16,10 @@ from mesh.worker.git.pull_branch import since_replaced
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
+from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Proposed
 from mesh.worker.landing.target import TargetJudge
-from mesh.worker.landing.vetting import Rejected, Vetted
+from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import as_pairs
 from mesh.worker.queue.turn import Raced
 from mesh.worker.shell import command_of
@@ -30,6 +31,10 @@ if TYPE_CHECKING:
 
 class Overtaken(Unavailable):
     """The pull request was merged or closed, and the task does not know yet."""
+
+    @classmethod
+    def of(cls, number: int, state: str) -> Overtaken:
+        return cls(f"pull request #{number} is {state}", hint="the next poll deals with that")
 
 
 @define
@@ -57,34 +62,45 @@ class Proposal:
     def _branch(self) -> str:
         return branch_for(self.delivery["key"])
 
-    @classmethod
-    def of(
-        cls, judge: TargetJudge, delivery: QueuedDelivery, forge: Forge, server: ServerRemote
-    ) -> Proposal:
-        """Read the task and its pull request, so that no check is run while the forge is away."""
-        brief = judge.client.call("pull_request_brief", {"node": delivery["id"]})
-        proposal = cls(judge, delivery, forge, server, brief)
-        proposal._find()
-        return proposal
+    @property
+    def _base(self) -> str:
+        return self.server.branch
+
+    def opened(self) -> Self:
+        """Read the pull request, so that no check is run while the forge is away."""
+        self._find()
+        return self
+
+    def _is_superseded(self, pull: PullRequest) -> bool:  # noqa: ARG002
+        return False
 
     def _find(self) -> PullRequest | None:
         """Return the task's pull request. Raises Overtaken if the watcher must deal with it."""
         record = self._brief["pull_request"]
         pull = self.forge.pull(record["number"]) if record else None
-        if pull is None or pull.branch != self._branch or pull.state is State.CLOSED:
-            pull = self.forge.find_pull(self._branch, self.server.branch) or pull
-        if pull is None or pull.branch != self._branch:
+        is_gone = pull is None or pull.state is State.CLOSED or self._is_superseded(pull)
+        if pull is None or pull.branch != self._branch or is_gone:
+            pull = self.forge.find_pull(self._branch, self._base) or pull
+        if pull is None or pull.branch != self._branch or self._is_superseded(pull):
             return None
         is_answered = record is not None and record["state"] == State.CLOSED
         if pull.state is State.OPEN or (pull.state is State.CLOSED and is_answered):
             return pull
         if record is None or record["number"] != pull.number:
             self._record(pull)
-        raise Overtaken(
-            f"pull request #{pull.number} is {pull.state}", hint="the next poll deals with that"
-        )
+        raise Overtaken.of(pull.number, pull.state)
 
-    def extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
+    def footing(self, tip: str, delivery: QueuedDelivery) -> str:
+        if delivery.get("below"):
+            raise Conflict(f"task {delivery['short']} has got a prerequisite meanwhile")
+        self.delivery = delivery
+        return tip
+
+    def vet(self, base: str) -> Vetted | Rejected | Unchanged | OnTarget:
+        vetted = vetting.vet(self.judge.client, self.server.repository, self.delivery, base)
+        return self._extend(base, vetted) if isinstance(vetted, Vetted) else vetted
+
+    def _extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
         """Keep what people have pushed to the pull request, and leave out what they removed."""
         repository = self.server.repository
         record, old = self._brief["pull_request"], self.server.link.known(self._branch)
@@ -125,10 +141,12 @@ class Proposal:
         """Do nothing: the pre-push hook must see the branch, not its merge."""
 
     def send(self, candidate: Candidate) -> Proposed | Raced:
-        pull, base = self._find(), self.server.branch
+        pull, base = self._find(), self._base
         # GitHub reopens no pull request whose branch has been rewritten since.
         is_open = pull is not None and (pull.state is State.OPEN or self._reopen(pull))
-        if self._head != self._old and not self._upload():
+        if pull is not None and is_open:
+            self._before_push(pull)
+        if self._head != self._old and not self._upload(self._branch, self._old, self._head):
             return Raced()
         remarks = ["It failed once before it passed."] if candidate.is_flaky else []
         if candidate.check_files:
@@ -138,14 +156,23 @@ class Proposal:
         sections = text.sections(self._brief, check, remarks)
         if pull is None or not (is_open or self._reopen(pull)):
             title, is_new = text.title(self.delivery["title"], short), True
-            body = text.description(short, self._brief, sections)
+            body = self._description(sections)
             pull = self.forge.create_pull(branch=self._branch, base=base, title=title, body=body)
         else:
             is_new = False
             self._describe(self.forge.pull(pull.number), sections)
-        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False, "has_turn": False}
-        self._record(pull, self.delivery["commit"], own=self._own, head=self._head, **fresh)
+        self._record(pull, self.delivery["commit"], **self._fields())
         return Proposed(pull.url, is_new)
+
+    def _before_push(self, pull: PullRequest) -> None:
+        """Change what CI must know of an open pull request when the push starts it."""
+
+    def _description(self, sections: dict[str, str]) -> str:
+        return text.description(self.delivery["short"], self._brief, sections)
+
+    def _fields(self) -> dict[str, Any]:
+        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False, "has_turn": False}
+        return {"own": self._own, "head": self._head, **fresh}
 
     def _describe(self, pull: PullRequest, sections: dict[str, str]) -> None:
         """Add what is new to the description. People write there too, so nothing is replaced."""
@@ -161,13 +188,13 @@ class Proposal:
             return True
         return False
 
-    def _upload(self) -> bool:
-        """Move the branch; return False if someone else has moved it first."""
-        link, branch = self.server.link, self._branch
-        refusal = self.server.hook.refusal(self._head, branch, self._old)
+    def _upload(self, branch: str, old: str | None, new: str) -> bool:
+        """Move *branch*; return False if someone else has moved it first."""
+        link = self.server.link
+        refusal = self.server.hook.refusal(new, branch, old)
         if refusal is None:
-            lease = f"--force-with-lease=refs/heads/{branch}:{self._old or ''}"
-            result = link.upload(self._head, branch, lease)
+            lease = f"--force-with-lease=refs/heads/{branch}:{old or ''}"
+            result = link.upload(new, branch, lease)
             if "[rejected]" in result.output:
                 return False
             refusal = link.refusal(result)

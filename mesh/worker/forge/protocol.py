@@ -115,6 +115,7 @@ class PullRequest:
     merge_state: MergeState = MergeState.UNKNOWN
     base_tip: str = ""
     merged_s: float = math.inf
+    closed_s: float = 0.0
 
 
 @frozen(kw_only=True)
@@ -128,6 +129,8 @@ class Rules:
         methods: The allowed methods, the preferred one first.
         hides_checks: The token cannot read the checks of apps.
         is_protected: The forge may refuse a direct push.
+        approvers: The only users whose approval counts, where the forge may count others too.
+        refuses_stale: Likewise, an approval of an earlier change does not count.
     """
 
     approvals: int = 0
@@ -136,6 +139,8 @@ class Rules:
     methods: tuple[str, ...] = ("merge", "squash", "rebase")
     hides_checks: bool = False
     is_protected: bool = False
+    approvers: frozenset[str] | None = None
+    refuses_stale: bool = False
 
 
 @frozen(kw_only=True)
@@ -167,6 +172,7 @@ class Review:
     body: str
     at_s: float = 0.0
     is_heard: bool = True
+    is_stale: bool = False
 
     @property
     def is_by_app(self) -> bool:

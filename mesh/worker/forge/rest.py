@@ -220,6 +220,7 @@ def pull_in(found: Any) -> PullRequest:
         merge_state=_MERGE_STATES.get(found.get("mergeable_state"), MergeState.UNKNOWN),
         base_tip=text(found["base"].get("sha")),
         merged_s=seconds(found["merged_at"]) or math.inf,
+        closed_s=seconds(found.get("closed_at")),
     )
 
 
@@ -240,6 +241,7 @@ def _review(found: Any) -> tuple[Review, bool] | None:
         verdict=verdict,
         body=text(found["body"]),
         at_s=seconds(found.get("submitted_at")),
+        is_stale=found.get("stale") is True,
     )
     return review, is_dismissed or bool(found.get("dismissed"))
 

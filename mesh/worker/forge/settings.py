@@ -38,6 +38,7 @@ class ForgeSettings:
     url: str | None = None
     poll_s: float
     merge: bool = False
+    open_stacks: bool = False
     label: str | None = None
     take_over: bool = False
 
@@ -70,6 +71,7 @@ class ForgeSettings:
         # Git's credential helper may be `gh`, which reads the token from the environment.
         server.link.secrets = self.variables
         selection = {**lander.target.selection, "pull_request": True}
+        selection |= {"stacks": "open"} if self.open_stacks else {}
         lander.target = evolve(lander.target, selection=selection)
         lander.route = writer = Writer(
             lander,
@@ -80,6 +82,7 @@ class ForgeSettings:
             ),
             poll_s=self.poll_s,
             merges=self.merge,
+            opens_stacks=self.open_stacks,
             label=self.label and self.label.lower(),
             take_over=self.take_over,
         )

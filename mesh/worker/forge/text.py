@@ -101,10 +101,24 @@ def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> 
     }
 
 
-def description(short: str, brief: PullRequestBrief, sections: dict[str, str]) -> str:
+def place(target: str, below: list[int]) -> str:
+    """Return where a pull request stands, given the numbers of those *below* it."""
+    if not below:
+        return ""
+    return (
+        f"This was opened as number {len(below) + 1} of a stack: `{target}` ← "
+        f"{' ← '.join(f'#{number}' for number in below)} ← this one. It shows only its own change, "
+        f"and moves to `{target}` when those below have merged."
+    )
+
+
+def description(
+    short: str, brief: PullRequestBrief, sections: dict[str, str], *, closes: bool = True
+) -> str:
+    """Gitea closes an issue on a merge into any branch, which *closes* must therefore rule out."""
     issue = brief["issue"]
     parts = [
-        f"Closes #{issue['number']}." if issue else "",
+        f"{'Closes' if closes else 'For'} #{issue['number']}." if issue else "",
         *_missing("", sections),
         f"An agent did this as task `{short}`. Requested changes and failed CI go back to it.",
     ]

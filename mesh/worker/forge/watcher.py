@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, evolve, field
 
+from mesh.core.branches import is_stack_branch
 from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.forge import issues, text
-from mesh.worker.forge.branches import branch_for
 from mesh.worker.forge.decisions import (
     Merge,
     Observation,
@@ -32,6 +32,7 @@ from mesh.worker.forge.protocol import (
     PullRequest,
     State,
 )
+from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.server import ServerRemote
@@ -82,6 +83,7 @@ class Watcher:
     """
 
     evidence: Evidence
+    stacks: StackWatcher
     count: Callable[[str], object]
     squash: bool = False
     instead_of: str | None = None
@@ -123,16 +125,20 @@ class Watcher:
 
     def visit(self, client: Client, task: ForgeTask, listed: Mapping[str, PullRequest]) -> None:
         """Read a task's pull request if it is due, and act. *listed*: the open ones by branch."""
-        record, branch = task["pull_request"], branch_for(task["key"])
+        record, branch = task["pull_request"], self.stacks.branch_of(task)
         pull, visit = listed.get(branch), self._visits.setdefault(task["id"], _Repeated())
         number = pull.number if pull else record and record["number"]
         state = task["stage"], task["is_claimed"], task["is_proposed"], task["commit"]
-        subject = (*state, pull and (pull.head, pull.updated_s, pull.base_tip))
+        changes = pull and (pull.head, pull.updated_s, pull.base_tip)
+        subject = (*state, changes, self.stacks.subject(task))
         if not number or not visit.backoff.is_due(client.clock.now(), subject):
             return
         visit.wait = None
+        self.stacks.close_duplicate(task)
         pull = self.forge.pull(number)
-        if pull.branch == branch:
+        if pull.branch == branch and is_stack_branch(branch):
+            pull = self.stacks.follow(client, task, pull)
+        if pull is not None and pull.branch == branch:
             visit.wait = self._act(client, task, pull)
         is_passing = visit.wait is not None and visit.wait.is_passing
         visit.pause(
@@ -232,8 +238,10 @@ class Watcher:
         # First, since nothing comes back to a task that is done.
         if task["issue"] is not None:
             issues.finish(self.forge, task, pull)
+        # Deleting it would close the pull requests that are stacked on it, so the sweep does that.
+        keep = pull.branch if self.stacks.is_active else ""
         for delivered in filter(None, {pull.head, record and record["delivered"]}):
-            server.clean_up(task["id"], commit, delivered=delivered)
+            server.clean_up(task["id"], commit, delivered=delivered, keep=keep)
         landing = {"branch": pull.base, "commit": commit, "head": pull.head or commit}
         arguments = {"node": task["id"], **landing, "tree": tree.output.strip() or None}
         client.call("pull_request_merged", arguments)
@@ -274,13 +282,14 @@ class Watcher:
     def _observe(self, client: Client, task: ForgeTask, pull: PullRequest) -> Observation:
         record, key, now_s = task["pull_request"], task["id"], client.clock.now()
         assert record is not None
-        seen = self.evidence.observe(client, record, pull)
+        seen = self.evidence.observe(client, record, pull, held := self.stacks.held(task, pull))
         is_ready = self.evidence.merges and seen.is_settled and seen.ci in {"none", "passed"}
+        is_ready &= held is None
         # GitHub starts to work the state out when it is asked.
         if is_ready and pull.merge_state is MergeState.UNKNOWN:
             later = self._read_again(client, pull)
             if (later.head, later.base, later.state) == (pull.head, pull.base, pull.state):
-                seen = self.evidence.observe(client, record, later)
+                seen = self.evidence.observe(client, record, later, held)
         if not is_ready or seen.pull.merge_state is not MergeState.UNKNOWN:
             self._unknown_since_s.pop(key, None)
         else:

@@ -7,15 +7,18 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from attrs import define, field
+from attrs import define, evolve, field
 
+from mesh.core.branches import is_stack_branch
 from mesh.core.errors import Conflict, MeshError, Unavailable
 from mesh.operations.arguments import ITEMS_MAX
-from mesh.worker.forge.branches import task_of
+from mesh.worker.forge.branches import branch_for, task_of
 from mesh.worker.forge.evidence import Evidence, Preferences
 from mesh.worker.forge.issues import Issues
 from mesh.worker.forge.proposal import Proposal
 from mesh.worker.forge.protocol import Forge
+from mesh.worker.forge.stack_proposal import StackProposal
+from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.forge.watcher import Watcher
 from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.server import ServerRemote
@@ -49,6 +52,7 @@ class Writer:
     connect: Callable[[], Forge] | None = field(kw_only=True)
     poll_s: float = field(kw_only=True)
     merges: bool = field(kw_only=True, default=False)
+    opens_stacks: bool = field(kw_only=True, default=False)
     preferences: Preferences = field(kw_only=True, factory=Preferences)
     label: str | None = field(kw_only=True, default=None)
     take_over: bool = field(kw_only=True, default=False)
@@ -90,7 +94,16 @@ class Writer:
     def destination(self, judge: TargetJudge, delivery: QueuedDelivery) -> Proposal:
         if not self._duties.get(self._pulls):
             raise Conflict("another process has become the writer")
-        return Proposal.of(judge, delivery, self._open().forge, self.server)
+        brief = judge.client.call("pull_request_brief", {"node": delivery["id"]})
+        record, stacked = brief["pull_request"], branch_for(delivery["key"], is_stacked=True)
+        # A writer may have died between opening a stacked pull request and recording it.
+        is_stacked = "stacks" in self.lander.target.selection and (
+            is_stack_branch(record["branch"])
+            if record
+            else bool(delivery["below"] or self.server.link.known(stacked))
+        )
+        kind = StackProposal if is_stacked else Proposal
+        return kind(judge, delivery, self._open().forge, self.server, brief).opened()
 
     def resign(self, client: Client) -> None:
         for duty in filter(self._duties.get, self._duties):
@@ -109,7 +122,9 @@ class Writer:
             )
             scope = {**self._scope, "under": self._scope["under"] or self.project}
             self._issues = Issues(forge, self.label, scope) if self.label else None
-            self._watcher = Watcher(evidence, self._count, self.lander.target.squash, instead_of)
+            stacks = StackWatcher(forge, self.server, self._tasks, self.opens_stacks)
+            squash = self.lander.target.squash
+            self._watcher = Watcher(evidence, stacks, self._count, squash, instead_of)
         self._watcher.squash = self.lander.target.squash
         return self._watcher
 
@@ -121,9 +136,15 @@ class Writer:
 
     def poll(self, client: Client) -> bool:
         """Read the forge and act, if that is due; return whether this process is the writer."""
-        if client.clock.now() >= self._poll_at_s:
+        # A push may have outdated the next pull request of a stack.
+        has_pushed = self._has_stacks and self.lander.counts["proposed"] > self._proposed
+        if client.clock.now() >= self._poll_at_s or has_pushed:
             self._poll(client)
         return self._duties.get(self._pulls, False)
+
+    @property
+    def _has_stacks(self) -> bool:
+        return self._watcher is not None and self._watcher.stacks.is_active
 
     def _poll(self, client: Client) -> None:
         self._earlier_errors, self._errors = self._errors, {}
@@ -134,7 +155,9 @@ class Writer:
                 return
             if self._assume(client, self._pulls):
                 with self._reporting(client, _PULLS):
-                    self._poll_pulls(client)
+                    # A merge changes the place of the pull requests above it.
+                    while self._poll_pulls(client) and self._has_stacks:
+                        pass
             if self.label and self._assume(client, f"issues labelled {self.label}"):
                 with self._reporting(client, "issues"):
                     self._poll_issues(client)
@@ -149,11 +172,14 @@ class Writer:
         ]
         records = (task["pull_request"] for task in (self._tasks(client, worked) if worked else ()))
         self.merged_elsewhere = frozenset(
-            it["delivered"] for it in records if it and it["delivered"] and it["state"] == "merged"
+            it["delivered"]
+            for it in records
+            if it and it["delivered"] and it["state"] == "merged" and not it.get("stacked_on")
         )
 
     def _assume(self, client: Client, duty: str) -> bool:
         arguments = {"duty": duty, "merges": self.merges, "take_over": self.take_over}
+        arguments |= {"stacks": True} if self.opens_stacks else {}
         writer = client.call("forge_writer", {"repository": self._scope["repository"], **arguments})
         if not writer["is_mine"] and self._duties.get(duty, True):
             client.echo(f"{writer['holder']} looks after {duty}; this process stands by")
@@ -163,7 +189,9 @@ class Writer:
     def _tasks(self, client: Client, named: Sequence[str]) -> list[ForgeTask]:
         return client.call("pull_request_tasks", {**self._scope, "named": named[:ITEMS_MAX]})
 
-    def _poll_pulls(self, client: Client) -> None:
+    def _poll_pulls(self, client: Client) -> bool:
+        """Visit the tasks' pull requests; return whether one of them has been completed."""
+        landed = self.lander.counts["landed"]
         try:
             watcher = self._open()
             listed = {pull.branch: pull for pull in watcher.forge.open_pulls()}
@@ -173,20 +201,27 @@ class Writer:
                 last = self._merged_though_cancelled(client, watcher.forge)
             tasks = self._for_target(self._tasks(client, sorted(named | last)))
             watcher.begin_poll(client, tasks)
+            watcher.stacks.begin_poll(tasks, listed)
+            if self._has_stacks and "stacks" not in (target := self.lander.target).selection:
+                selection = {**target.selection, "stacks": "follow"}
+                self.lander.target = evolve(target, selection=selection)
             self.open_count = sum(
                 task["is_proposed"] and task["stage"] == Stage.LANDING for task in tasks
             )
             for task in tasks:
                 if self.lander.shell.stopping.is_set():
-                    return
+                    return False
                 with self._reporting(client, task["short"], watcher.forge):
                     watcher.visit(client, task, listed)
                 self._record_wait(client, task, task["short"], self._errors.get(task["short"]))
             self._named = named
+            if self._has_stacks:
+                watcher.stacks.sweep(client, tasks)
         except (MeshError, OSError) as error:
             for task in self._for_target(self._tasks(client, [])):
                 self._record_wait(client, task, _PULLS, as_mesh_error(error))
             raise
+        return self.lander.counts["landed"] > landed
 
     def _merged_though_cancelled(self, client: Client, forge: Forge) -> set[str]:
         """Return the cancelled tasks that a person has merged while no writer was running."""

@@ -111,12 +111,16 @@ class ServerRemote:
         if refusal := refusal or self.link.refusal(self.link.upload(head, name, "--force")):
             raise _change_refused(refusal)
 
-    def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:
+    def clean_up(
+        self, task: str, tip: str, *, delivered: str | None = None, keep: str = ""
+    ) -> None:
         pattern, references = f"{self.link.tracking(prefix_of(task))}*", self.repository.references
         names = references(f"{pattern}{_CHECKPOINT}", f"{pattern}{_PROBE}")
         for holder in filter(self.repository.has, (tip, delivered)):
             names |= references(pattern, merged_into=holder)
-        self._delete({name.removeprefix(self.link.tracking("")) for name in names} - {self.branch})
+        self._delete(
+            {name.removeprefix(self.link.tracking("")) for name in names} - {self.branch, keep}
+        )
 
     def _delete(self, branches: set[str]) -> None:
         if branches:

@@ -9,7 +9,8 @@ from attrs import frozen
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import Unavailable
-from mesh.worker.git.change import Change, tips_of
+from mesh.worker.git import stack
+from mesh.worker.git.change import Change, bases_of, tips_of
 from mesh.worker.git.checkout import WORKED, target_reference
 from mesh.worker.git.pull_branch import since_replaced
 from mesh.worker.git.remote import VIA_MESH, Remote
@@ -82,9 +83,9 @@ def plan_start(
     if earlier is not None and (repository.contains(origin, earlier) or _is_undone(starting_point)):
         earlier = None
     if remote is not None:
-        return _on_target(
-            branch, remote, origin, earlier, {**starting_point, "prerequisites": prerequisites}
-        )
+        starting_point = {**starting_point, "prerequisites": prerequisites}
+        plan = _in_stack if starting_point.get("place") else _on_target
+        return plan(branch, remote, origin, earlier, starting_point)
     recorded = starting_point["change"]
     foreign = [origin, *(other["commit"] for other in prerequisites)]
     if recorded is not None:
@@ -180,6 +181,37 @@ def _on_target(
         return Start(branch, earlier, additions, foreign, earlier)
     replay = Addition(change, one_line(branch.title) or "Earlier work", is_committed=not is_refused)
     return Start(branch, tip, [*additions, replay], foreign, earlier)
+
+
+def _in_stack(
+    branch: TaskBranch, remote: Remote, tip: str, earlier: str | None, point: StartingPoint
+) -> Start:
+    """Plan the start of a task that builds on a stacked pull request, or has one."""
+    repository, record, place = branch.repository, point["pull_request"], point["place"]
+    assert place is not None
+    base, head = stack.foundation(remote, tip, place["lower"]), _pull_request_head(remote, record)
+    if record is None or head is None or not record["is_stacked"]:
+        # The foundation has their pull requests, which may be ahead of their deliveries.
+        others = [other for other in point["prerequisites"] if not other["is_stacked"]]
+        return _on_target(branch, remote, base, earlier, {**point, "prerequisites": others})
+    floors, title = bases_of(repository, head, [*place["floors"], base]), one_line(branch.title)
+    if earlier is not None:
+        repository.set_reference(f"{CONTINUED}/{branch.name}", earlier)
+    former = [*(point["change"]["bases"] if point["change"] else ()), *point["former_bases"]]
+    is_in_head = earlier in {None, record["delivered"]} or repository.contains(head, earlier or "")
+    change = None if is_in_head else Change.measure(repository, earlier or "", [base, *former])
+    if change is None:
+        start = stack.absorbing(repository, base, floors)
+        return Start(branch, start, [Addition(head, "Merge the pull request")], [base], earlier)
+    # That work has the pull request as it was then, so only the later changes to it are added.
+    seen = stack.heads_in(remote, record, head, change.commit, [base, *floors, *change.bases])
+    seen = seen or [it for it in [record["own"]] if it and repository.has(it)] or [head]
+    is_committed = not (point["is_refused"] and seen == [head])
+    additions = [
+        Addition(change, title or "Earlier work", is_committed),
+        Addition(stack.absorbing(repository, head, seen), "Merge the pull request"),
+    ]
+    return Start(branch, stack.absorbing(repository, base, seen), additions, [base], earlier)
 
 
 def _pull_request_head(remote: Remote, record: PullRequestRecord | None) -> str | None:

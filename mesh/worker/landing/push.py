@@ -8,9 +8,10 @@ from attrs import define, frozen
 
 from mesh.worker.git.remote import ChangeRefused
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.landing import vetting
 from mesh.worker.landing.route import Candidate, Ending, Landed
 from mesh.worker.landing.target import TargetJudge
-from mesh.worker.landing.vetting import Rejected, Vetted
+from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import Client
 from mesh.worker.queue.turn import Raced
 from mesh.worker.shell import mask
@@ -28,8 +29,13 @@ class Push:
     is_ordered: bool = True
     _worktree: Worktree | None = None
 
-    def extend(self, tip: str, vetted: Vetted) -> Vetted:  # noqa: ARG002
-        return vetted
+    def footing(self, tip: str, delivery: QueuedDelivery) -> str:
+        self.delivery = delivery
+        return tip
+
+    def vet(self, base: str) -> Vetted | Rejected | Unchanged | OnTarget:
+        repository = self.judge.target.remote.repository
+        return vetting.vet(self.judge.client, repository, self.delivery, base)
 
     def prepare(self, merge: str) -> None:
         self._worktree = self.judge.merger.open_for_push(merge)

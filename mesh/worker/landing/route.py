@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 from attrs import frozen
 
 from mesh.worker.landing.target import TargetJudge
-from mesh.worker.landing.vetting import Rejected, Vetted
+from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import Client
 from mesh.worker.queue.turn import Raced
 
@@ -60,8 +60,11 @@ class Destination(Protocol):
     def is_ordered(self) -> bool:
         """Whether deliveries arrive in the order of their claims, so that a turn can predict."""
 
-    def extend(self, tip: str, vetted: Vetted) -> Vetted | Rejected:
-        """Return what is to be merged onto *tip* and checked, given the delivery's own change."""
+    def footing(self, tip: str, delivery: QueuedDelivery) -> str:
+        """Return *tip* with whatever *delivery*, as it was last read, is proposed on top of."""
+
+    def vet(self, base: str) -> Vetted | Rejected | Unchanged | OnTarget:
+        """Return what is to be merged onto *base* and checked."""
 
     def prepare(self, merge: str) -> None:
         """Do the slow part of sending. The receipt, the last chance to stop, comes after this."""

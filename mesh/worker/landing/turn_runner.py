@@ -47,8 +47,8 @@ class PrerequisitePending(Obstacle, Unavailable):
     code = "prerequisite"
     exits_as = Unavailable
 
-    def __init__(self) -> None:
-        super().__init__("a prerequisite has to land first", hint="see: mesh report")
+    def __init__(self, message: str = "a prerequisite has to land first") -> None:
+        super().__init__(message, hint="see: mesh report")
 
 
 class CheckMissing(Obstacle, Precondition):
@@ -66,6 +66,8 @@ class TurnRunner:
     delivery: QueuedDelivery
     destination: Destination
     _tip: str = ""
+    #: The tip, or its merge with the pull requests on which the delivery is stacked.
+    _footing: str = ""
     #: The claimed deliveries ahead, at the last merge.
     _ahead: list[QueuedDelivery] = field(factory=list)
     _merge: str = ""
@@ -176,22 +178,21 @@ class TurnRunner:
         tip = self._tip = self._fetch()
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
             return self._found(*landed)
-        base, included = self._predict() if predict else (tip, set())
+        footing = self._footing = self.destination.footing(tip, delivery)
+        base, included = self._predict() if predict else (footing, set())
         if not included.issuperset(delivery["after"]):
             raise PrerequisitePending
-        vetted = vetting.vet(self._client, repository, delivery, base)
-        if isinstance(vetted, Vetted):
-            vetted = self.destination.extend(base, vetted)
+        vetted = self.destination.vet(base)
         merge = merger.merge(base, vetted.commit) if isinstance(vetted, Vetted) else []
         tree = merger.tree_of(merge) if isinstance(merge, str) else None
-        if base != tip:
+        if base != footing:
             self._merge = merge if isinstance(merge, str) else ""
             return steps.Merged(merger.tree_of(tip), tree, is_predicted=True)
         return self._on_real_merge(vetted, merge, tree)
 
     def _predict(self) -> tuple[str, set[str]]:
         """Merge the deliveries ahead onto the tip; return that, and the tasks that it has."""
-        remote, merger, base, included = self._remote, self.judge.merger, self._tip, set[str]()
+        remote, merger, base, included = self._remote, self.judge.merger, self._footing, set[str]()
         for other in self._ahead:
             with suppress(MeshError):
                 if not included.issuperset(other["after"]) or not (
@@ -210,7 +211,7 @@ class TurnRunner:
         merge: str | list[str],
         tree: str | None,
     ) -> steps.Event | Ending:
-        merger, tip, delivered = self.judge.merger, self._tip, self.delivery["commit"]
+        merger, tip, delivered = self.judge.merger, self._footing, self.delivery["commit"]
         target_tree = merger.tree_of(tip)
         if isinstance(vetted, Rejected):
             return vetted
@@ -246,7 +247,7 @@ class TurnRunner:
         # A check can take an hour, during which an earlier obstacle would be a false reason.
         if self.delivery["wait"] is None or self.delivery["wait"]["code"] != "checking":
             waits.report(self._client, self.delivery["id"], None)
-        result = merger.run_check(self._tip if on_target else self._merge)
+        result = merger.run_check(self._footing if on_target else self._merge)
         if on_target:
             self._target_run = result
         else:
@@ -289,6 +290,10 @@ class TurnRunner:
 
     def _target_error(self, *, is_fresh: bool) -> MeshError:
         run = self._target_run
+        if is_fresh and self._footing != self._tip:
+            run = self.judge.judge(self._tip)
+            if not run.has_failed:
+                return PrerequisitePending("the check fails on the pull requests below it")
         if is_fresh and run is not None:
             self.judge.record(self._tip, run, self.delivery["id"])
         error = self.judge.target.trouble_error(command_of(self.judge.merger.check) or "")
@@ -345,6 +350,8 @@ class TurnRunner:
 
     def _unchanged(self) -> Landed | Rejected:
         """End a turn that changes nothing, which is no repair of a target that still fails."""
+        if self._footing != self._tip:
+            raise PrerequisitePending
         if not self.delivery["is_repair"] or self.judge.merger.check is None:
             return Landed(self._tip, None)
         run = self.judge.judge(self._tip)
@@ -361,7 +368,7 @@ class TurnRunner:
             own = self._vetted.commit if self._vetted else self._tip
             rivals = trailers.other_side(self._remote.repository, own, [self._tip], self._conflicts)
             return Rejected(f"{reason}\n{rivals}".strip(), "conflict", tuple(self._conflicts))
-        if action.target_passed:
+        if action.target_passed and self._footing == self._tip:
             self.judge.record(self._tip, None)
         run = self._attach_run()
         assert run is not None

@@ -144,6 +144,10 @@ _PULL_REQUESTS: Final = (
         "Merge a pull request once its CI has passed and the forge's rules allow it.",
     ),
     Setting(
+        "open-stacks", Kind.FLAG, Change.ACCEPT, Group.PULL_REQUESTS,
+        "Open a stacked task's pull request at once, against its prerequisite's branch.",
+    ),
+    Setting(
         "issues", Kind.TEXT, Change.ACCEPT, Group.PULL_REQUESTS,
         "Make a task of each issue that someone with write access gives this label.",
         metavar="LABEL", validate=validation.label,

@@ -12,6 +12,7 @@ from mesh.worker.forge.discovery import TOKEN_VARIABLES, Location, connect
 from mesh.worker.git import server_link
 from mesh.worker.queue import schedule
 from mesh.worker.shell import Shell
+from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.forge.front import serving
 from tests.mesh.worker.forge.gitea_server import GiteaSite, running_gitea
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
@@ -64,6 +65,17 @@ def site(request):
 @pytest.fixture
 def forge(site):
     return connect(Location.parse(site.url), {site.variable: site.token()})
+
+
+@pytest.fixture
+def machine(tmp_path):
+    machine = Machine(tmp_path / "home")
+    try:
+        machine.ok("init", "--name", "acme")
+        machine.ok("up", *LOOPBACK_ONLY)
+        yield machine
+    finally:
+        machine.end()
 
 
 @pytest.fixture

@@ -148,6 +148,7 @@ class GiteaSite:
     server: GiteaServer
     front: Front
     slug: str = ""
+    deletion: str = "forge"
     variable = "GITEA_TOKEN"
 
     @classmethod
@@ -216,12 +217,15 @@ class GiteaSite:
 
     def merge(self, number, method="merge"):
         path = f"v1/repos/{self.slug}/pulls/{number}/merge"
-        document = {"Do": method, "delete_branch_after_merge": True}
+        document = {"Do": method, "delete_branch_after_merge": self.deletion == "forge"}
         # Gitea refuses while it looks for conflicts.
         eventually(lambda: self.server.request("reviewer", "POST", path, document).status == 200)
 
     def pull_numbers(self):
-        return sorted(pull["number"] for pull in self.call("owner", "GET", "/pulls?state=all"))
+        pages = (
+            self.call("owner", "GET", f"/pulls?state=all&page={n}") for n in itertools.count(1)
+        )
+        return sorted(pull["number"] for page in itertools.takewhile(bool, pages) for pull in page)
 
     def git(self, script):
         bare = self.server.folder / "data" / "gitea-repositories" / f"{self.slug}.git"

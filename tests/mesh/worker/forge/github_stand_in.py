@@ -15,7 +15,11 @@ Gitea's by the contract suite. Failed logins, 304 and injected faults are outsid
   (cncf/prow-github-actions 166), and lets an administrator pass over classic protection.
 - "Managing a merge queue": a failed check removes the pull request, which only an event tells.
 - "Approving a pull request with required reviews": a reviewer's latest verdict counts, also an
-  app's (chdsbd/kodiak 231), and a push can dismiss approvals.
+  app's (chdsbd/kodiak 231), and a push can dismiss approvals. So can a new base
+  (spacedentist/spr 183).
+- "Creating and deleting branches within your repository": deleting a merged pull request's branch
+  gives its base to the pull requests for it. Deleting it through git or the API closes them,
+  and they can then be neither moved nor, without the branch, reopened (cli/cli 14223).
 """
 
 from __future__ import annotations
@@ -81,6 +85,8 @@ class GitHubSite:
     rules: Rulebook = field(factory=Rulebook)
     has_async_merge: bool = True
     is_fork: bool = False
+    #: What becomes of a merged branch: deleted by the `forge`, deleted through `git`, or `kept`.
+    deletion: str = "forge"
     #: How often a merge state is asked for before it is known.
     unknown_reads: int = 1
     #: The permissions that tokens lack. A fine-grained one always lacks `checks`.
@@ -214,13 +220,29 @@ class GitHubSite:
     def _current(self, number):
         pull = self.pulls[number]
         tip = self._tip(pull["head"]["ref"])
-        if pull["state"] == "open" and tip != pull["head"]["sha"]:
-            pull["head"]["sha"] = tip or pull["head"]["sha"]
-            pull |= {"updated_at": now(), "state": "open" if tip else "closed"}
+        if pull["state"] == "open" and not (tip and self._tip(pull["base"]["ref"])):
+            pull |= {"updated_at": now(), "closed_at": now(), "state": "closed"}
             self._leave_queue(number)
-            for review in self.reviews[number] if tip and self.rules.dismisses_stale else ():
-                review["state"] = review["state"].replace("APPROVED", "DISMISSED")
+        elif pull["state"] == "open" and tip != pull["head"]["sha"]:
+            pull["head"]["sha"] = tip
+            self._on_change(number)
         return pull
+
+    def _on_change(self, number):
+        pull = self.pulls[number]
+        pull["updated_at"] = now()
+        self._leave_queue(number)
+        is_strict = self.rules.dismisses_stale and pull["base"]["ref"] == "main"
+        for review in self.reviews[number] if is_strict else ():
+            review["state"] = review["state"].replace("APPROVED", "DISMISSED")
+
+    def _move(self, number, base):
+        self.pulls[number]["base"] |= {"ref": base, "sha": self._tip(base)}
+        self._on_change(number)
+
+    def is_stacked(self, number):
+        """No rule applies to such a pull request."""
+        return self.pulls[number]["base"]["ref"].startswith("mesh/")
 
     def _detailed(self, number):
         pull = self._current(number)
@@ -243,7 +265,7 @@ class GitHubSite:
         tree, is_current = self._trials[pair]
         states = {
             "dirty": not tree,
-            "behind": self.rules.is_strict and not is_current,
+            "behind": self.rules.is_strict and not (is_current or self.is_stacked(number)),
             "blocked": self.unmet(number),
             "unstable": not all(self._have_passed(pair[1]).values()),
         }
@@ -262,6 +284,8 @@ class GitHubSite:
         return [state for user, state in latest.items() if user != "stranger"]
 
     def unmet(self, number):
+        if self.is_stacked(number):
+            return []
         results = self._have_passed(self.pulls[number]["head"]["sha"])
         return self.rules.unmet(
             verdicts=self.verdicts(number),
@@ -316,7 +340,8 @@ class GitHubSite:
     @route("POST", "/pulls")
     def _create_pull(self, user, given):
         branch, tip = given["head"], self._tip(given["head"])
-        if not tip or self._list_pulls({"state": "open", "head": f"owner:{branch}"})[1]:
+        is_open = self._list_pulls({"state": "open", "head": f"owner:{branch}"})[1]
+        if is_open or not (tip and self._tip(given["base"])):
             return refusal(422, "Validation Failed")
         number, repository = self.open_issue(user, given["title"], given["body"]), {"id": 7}
         issue = self.issues[number]
@@ -342,12 +367,14 @@ class GitHubSite:
     @route("PATCH", "/pulls/{pull_number}")
     def _edit_pull(self, number, given, **_):
         pull = self._current(number)
-        if given.get("state") == "open" and (
-            pull["merged_at"] or not self._tip(pull["head"]["ref"])
-        ):
+        has_branches = all(self._tip(pull[end]["ref"]) for end in ("head", "base"))
+        if given.get("state") == "open" and (pull["merged_at"] or not has_branches):
             return refusal(422, "Validation Failed")
-        pull["base"]["ref"] = given.pop("base", pull["base"]["ref"])
-        pull |= given | {"updated_at": now()}
+        if (base := given.pop("base", pull["base"]["ref"])) != pull["base"]["ref"]:
+            if pull["state"] != "open" or not self._tip(base):
+                return refusal(422, "Validation Failed")
+            self._move(number, base)
+        pull |= given | {"updated_at": now()} | ({"closed_at": now()} if "state" in given else {})
         return 200, pull
 
     @route("PUT", "/pulls/{pull_number}/merge")
@@ -502,7 +529,7 @@ class GitHubSite:
     def edit_issue(self, user, number, **fields):
         self.issues[number] |= fields | {"updated_at": now()}
         if number in self.pulls:
-            self.pulls[number] |= fields
+            self.pulls[number] |= fields | ({"closed_at": now()} if "state" in fields else {})
 
     def delete_issue(self, number):
         del self.issues[number]
@@ -570,7 +597,7 @@ class GitHubSite:
         next(r for r in self.reviews[number] if r["id"] == review)["state"] = "DISMISSED"
 
     def merge(self, number, method="merge"):
-        """Merge and delete the branch. Its head stays under `refs/pull`."""
+        """Merge, and treat the branch as `deletion` says. Its head stays under `refs/pull`."""
         with self._lock:
             pull = self._current(number)
             branch, head = pull["base"]["ref"], pull["head"]["sha"]
@@ -580,7 +607,12 @@ class GitHubSite:
             commit = commit or self._commit(branch, tree, parents, pull["title"])
             self._git("update-ref", f"refs/pull/{number}/head", head)
             pull |= {"state": "closed", "merged_at": now(), "merge_commit_sha": commit}
-            self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
+            for other in self.pulls if self.deletion == "forge" else ():
+                above = self._current(other)
+                if (above["state"], above["base"]["ref"]) == ("open", pull["head"]["ref"]):
+                    self._move(other, branch)
+            if self.deletion != "kept":
+                self._git("update-ref", "-d", f"refs/heads/{pull['head']['ref']}")
             self._leave_queue(number)
             self.on_merge(number, commit)
             return commit

@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.cli.machine import ROOT
 from tests.mesh.worker.forge.gitea_server import eventually
 from tests.mesh.worker.git.projects import sh
 from tests.released.mixed import converge, mixed_mesh
@@ -17,17 +17,6 @@ from tests.released.release import SINCE_0_2
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
 WORK = ("work", "--land", "main", "--until-empty")
-
-
-@pytest.fixture
-def machine(tmp_path):
-    machine = Machine(tmp_path / "home")
-    try:
-        machine.ok("init", "--name", "acme")
-        machine.ok("up", *LOOPBACK_ONLY)
-        yield machine
-    finally:
-        machine.end()
 
 
 def clone_of(site, folder):

@@ -48,6 +48,7 @@ PULL = PullRequest(
 FAILED, PENDING = Job(name="test", result=Result.FAILED), Job(name="slow", result=Result.PENDING)
 CHANGES = Review(id=1, author="reviewer", verdict=Verdict.CHANGES_REQUESTED, body="")
 APPROVAL = evolve(CHANGES, id=2, verdict=Verdict.APPROVED)
+STALE = evolve(APPROVAL, is_stale=True)
 
 jobs = st.lists(st.builds(Job, name=st.sampled_from("ab"), result=st.sampled_from(Result)))
 reviews = st.builds(
@@ -94,6 +95,11 @@ observations = st.builds(
         ({"reviews": [APPROVAL, CHANGES]}, Return),
         ({"reviews": [CHANGES, evolve(APPROVAL, author="other")], "seen": ["review:1"]}, Wait),
         ({"reviews": [evolve(CHANGES, author="bot")], "seen": ["review:1"]}, Merge),
+        ({"reviews": [APPROVAL], "held": Wait("waits for #1")}, Wait),
+        ({"reviews": [CHANGES], "held": Wait("waits for #1")}, Return),
+        ({"reviews": [APPROVAL], "rules": Rules(approvals=1, approvers=frozenset("x"))}, Wait),
+        ({"reviews": [STALE], "rules": Rules(approvals=1, refuses_stale=True)}, Wait),
+        ({"reviews": [STALE], "rules": Rules(approvals=1)}, Merge),
     ],
 )
 def test_decisions(observed, expected):

@@ -1,0 +1,166 @@
+"""
+A task's place in a stack of pull requests, derived from its prerequisites and their records.
+
+A pull request has one base. So a task gets one before its prerequisites have landed only if their
+pull requests form a single line down to the target.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import TypedDict
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.landing.delivered import delivered_change
+from mesh.features.landing.pull_requests import is_empty, is_proposed, record_of
+from mesh.features.landing.records import commit_in, landing_of, texts_in
+from mesh.features.tasks.stacking import layers_of
+from mesh.operations.context import Context
+from mesh.worknode.names import short_id
+from mesh.worknode.stage import Stage
+from mesh.worknode.text import id_bytes, id_text
+
+
+class Lower(TypedDict):
+    """
+    Work below a task that has not landed: an open pull request, or else a delivery.
+
+    Attributes:
+        number: That of the pull request, which comes from `branch`; 0 for a delivery.
+        floors: As in `Place`.
+    """
+
+    id: str
+    short: str
+    number: int
+    branch: str
+    commit: str | None
+    floors: list[str]
+
+
+class Place(TypedDict):
+    """
+    What is below a task.
+
+    Attributes:
+        after: The prerequisites that must land first.
+        lower: Their work and that of theirs, from the bottom.
+        is_ready: That is one line of pull requests, each with its task's current delivery.
+        floors: Commits whose history is not the task's work, though its pull request may have it.
+    """
+
+    after: list[str]
+    lower: list[Lower]
+    is_ready: bool
+    floors: list[str]
+
+
+@define
+class _Task:
+    after: list[WorknodeId]
+    #: None if it adds nothing, or has been merged into the one below.
+    work: Lower | None
+    stacked_on: str | None
+    is_ready: bool
+
+
+@define
+class Stacks:
+    """Answers for one operation, and reads each task once."""
+
+    context: Context
+    _tasks: dict[WorknodeId, _Task] = field(factory=dict)
+
+    def place(self, task_id: WorknodeId) -> Place:
+        after = self._task(task_id).after
+        lower = [task for task in self._below(task_id, after) if task.work]
+        works = [task.work for task in lower if task.work]
+        bases = [None, *(work["id"] for work in works)]
+        is_line = all(
+            task.is_ready and task.stacked_on == base
+            for task, base in zip(lower, bases, strict=False)
+        )
+        return {
+            "after": list(map(id_text, after)),
+            "lower": works,
+            "is_ready": bool(lower) and is_line,
+            "floors": self.floors(task_id),
+        }
+
+    def to_build_on(self, task_id: WorknodeId, after: list[str]) -> Place | None:
+        """Return the place of a task that starts; None if no stacked pull request is involved."""
+        self._task(task_id).after = self._known(after)
+        place, replica = self.place(task_id), self.context.node.replica
+        records = (record_of(replica, task) for task in self._tasks)
+        return place if any(record and record["is_stacked"] for record in records) else None
+
+    def landings(self, task_id: WorknodeId) -> list[str]:
+        """Return the commits with which the tasks that a task was stacked on have landed."""
+        tasks = self._known(layer.task for layer in layers_of(self.context, task_id))
+        found = (landing_of(self.context.node.replica, task) for task in tasks)
+        return [landing["commit"] for landing in found if landing]
+
+    def _known(self, tasks: Iterable[str]) -> list[WorknodeId]:
+        store = self.context.node.replica.store
+        return [it for it in map(id_bytes, dict.fromkeys(tasks)) if it and store.exists(it)]
+
+    def _below(self, top: WorknodeId, after: list[WorknodeId]) -> list[_Task]:
+        """Return all that *after* leads to, each task after its own prerequisites."""
+        ordered, seen, todo = [], {top}, [(task, False) for task in after]
+        while todo:
+            task, is_due = todo.pop()
+            if is_due:
+                ordered.append(self._task(task))
+            elif task not in seen:
+                seen.add(task)
+                todo += [(task, True), *((other, False) for other in self._task(task).after)]
+        return ordered
+
+    def _task(self, task_id: WorknodeId) -> _Task:
+        if task_id not in self._tasks:
+            self._tasks[task_id] = self._read(task_id)
+        return self._tasks[task_id]
+
+    def _read(self, task_id: WorknodeId) -> _Task:
+        node, replica = self.context.node, self.context.node.replica
+        delivery, record = current_delivery(replica, task_id), record_of(replica, task_id)
+        if delivery is None:
+            named = {layer.task for layer in layers_of(self.context, task_id)}
+        else:
+            named = set(delivered_change(self.context, task_id, delivery)["after"])
+        after = [other for other in node.tasks.prerequisites(task_id) if id_text(other) in named]
+        has_delivery = is_proposed(replica, task_id, delivery)
+        state = record and record["state"]
+        if is_empty(replica, task_id, delivery) or (has_delivery and state == "merged"):
+            return _Task(after, None, None, is_ready=False)
+        work: Lower = {
+            "id": id_text(task_id),
+            "short": short_id(replica, task_id),
+            "number": 0,
+            "branch": "",
+            "commit": commit_in(delivery.document.get("commit")) if delivery else None,
+            "floors": texts_in(delivery.document.get("bases")) if delivery else [],
+        }
+        if record is None or state != "open":
+            return _Task(after, work, None, is_ready=False)
+        work["number"], work["branch"] = record["number"], record["branch"]
+        work["commit"], work["floors"] = record["head"], self.floors(task_id)
+        is_landing = node.tasks.stage(task_id, node.now().wall_ms) is Stage.LANDING
+        below = record["stacked_on"]
+        return _Task(after, work, below["id"] if below else None, has_delivery and is_landing)
+
+    def floors(self, task_id: WorknodeId) -> list[str]:
+        """Return the `floors` of the task's `Place`."""
+        replica = self.context.node.replica
+        record = record_of(replica, task_id)
+        if record is None or not record["is_stacked"]:
+            return []
+        # A person may have merged a later head of the pull request below into this one.
+        floors, tasks = record["floors"], [it["id"] for it in [record["stacked_on"]] if it]
+        if not floors:  # Its writer died before it recorded them.
+            layers = layers_of(self.context, task_id)
+            floors, tasks = [it.commit for it in layers], [it.task for it in layers]
+        records = filter(None, (record_of(replica, task) for task in self._known(tasks)))
+        return [*floors, *filter(None, (other["head"] for other in records))]

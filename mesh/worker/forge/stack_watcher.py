@@ -1,0 +1,233 @@
+"""
+Keeping the stacked pull requests of one target in their places.
+
+This only changes bases, and marks a pull request as outdated. That puts its task into the queue
+again, and the turn updates and checks it: see `stack_proposal`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+from attrs import define, evolve, field
+
+from mesh.core.branches import is_stack_branch
+from mesh.worker.backoff import Backoff
+from mesh.worker.forge import issues
+from mesh.worker.forge.branches import branch_for, task_of
+from mesh.worker.forge.decisions import Wait
+from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, State
+from mesh.worker.git import stack
+from mesh.worker.git.change import bases_of
+from mesh.worker.git.remote import TargetRefused
+from mesh.worker.git.server import ServerRemote
+from mesh.worker.protocols import Client, as_pairs
+from mesh.worknode.stage import Stage
+
+if TYPE_CHECKING:
+    from mesh.features.landing.pull_request_steps import ForgeTask
+    from mesh.features.landing.pull_requests import PullRequestRecord
+
+#: The pause before branches that are left are looked at again. It doubles up to the limit.
+SWEEP_S: Final = 15.0
+SWEEP_S_MAX: Final = 3_600.0
+_OVER: Final = frozenset({Stage.DONE, Stage.CANCELLED})
+
+
+@define
+class StackWatcher:
+    """
+    The part of `Watcher` that is about stacks.
+
+    Attributes:
+        find: Returns the open tasks that have a pull request, and those with these id prefixes.
+        is_active: This writer opens stacks, or has met one.
+    """
+
+    forge: Forge
+    server: ServerRemote
+    find: Callable[[Client, Sequence[str]], list[ForgeTask]]
+    is_active: bool = False
+    _listed: Mapping[str, PullRequest] = field(factory=dict)
+    _stages: dict[str, Stage | None] = field(factory=dict)
+    _sweeps: Backoff = field(factory=Backoff)
+
+    def begin_poll(self, tasks: Sequence[ForgeTask], listed: Mapping[str, PullRequest]) -> None:
+        self._listed, self._stages = listed, {task["id"]: task["stage"] for task in tasks}
+        self.is_active |= any(is_stack_branch(self.branch_of(task)) for task in tasks)
+
+    def branch_of(self, task: ForgeTask) -> str:
+        """Return the branch of a task's pull request. An older node knows of no stacks."""
+        record, stacked = task["pull_request"], branch_for(task["key"], is_stacked=True)
+        is_stacked = record["branch"] == stacked if record else stacked in self._listed
+        return stacked if is_stacked and "place" in task else branch_for(task["key"])
+
+    def subject(self, task: ForgeTask) -> object:
+        """Return what is below a task. When that changes, its pull request is read at once."""
+        record = task["pull_request"]
+        if record is None or not record.get("is_stacked"):
+            return None
+        base, below = self._wanted_base(task, record), record["stacked_on"]
+        head = self._listed[base].head if base and base in self._listed else None
+        place = task["place"]
+        return (
+            base,
+            head,
+            place["after"],
+            place["is_ready"],
+            below and self._stages.get(below["id"]),
+        )
+
+    def close_duplicate(self, task: ForgeTask) -> None:
+        """Close a stacked pull request that a released writer has replaced with one of its own."""
+        record, pull = (
+            task["pull_request"],
+            self._listed.get(branch_for(task["key"], is_stacked=True)),
+        )
+        if record and pull and record["branch"] == branch_for(task["key"]):
+            issues.set_status(self.forge, pull.number, f"#{record['number']} replaces this one.")
+            self.forge.edit_pull(pull.number, state="closed")
+
+    def follow(self, client: Client, task: ForgeTask, pull: PullRequest) -> PullRequest | None:
+        """Return a stacked *pull* as it is to be treated; None if nothing else is to be done."""
+        record = task["pull_request"]
+        if record is None or record["number"] != pull.number:
+            if not task["is_claimed"]:
+                found = {"number": pull.number, "url": pull.url, "branch": pull.branch}
+                _record(client, task, **found, state="open", is_outdated=True)
+            return None
+        if pull.state is State.MERGED and task_of(pull.base) and task["stage"] != Stage.DONE:
+            return self._merged_below(client, task, record, pull)
+        if task["stage"] in _OVER:
+            return pull
+        if pull.state is State.CLOSED and record["state"] == State.OPEN:
+            pull = self._reopened(client, task, record, pull)
+        base = self._wanted_base(task, record)
+        if pull.state is not State.OPEN or base is None:
+            return pull
+        # At the bottom, a person may move it to another branch like any pull request.
+        is_placed = base == record["base"] == self.server.branch
+        if pull.base != base and not is_placed:
+            # The forge may have moved it for a merge below, of which the node has yet to hear.
+            lower = self._listed.get(base)
+            if lower and self.forge.pull(lower.number).state is not State.OPEN:
+                return None
+            self.forge.edit_pull(pull.number, base=base)
+            pull = self.forge.pull(pull.number)
+        can_update = task["place"]["is_ready"] or not task["place"]["after"]
+        can_update &= task["is_proposed"] and record["state"] == State.OPEN and not is_placed
+        if can_update and (base != record["base"] or self._lacks_fix(client, task, pull)):
+            _record(client, task, is_outdated=True)
+            return None
+        return pull
+
+    def held(self, task: ForgeTask, pull: PullRequest) -> Wait | None:
+        """Return why *pull* may not be merged now, if it is stacked and not at the target."""
+        record, target = task["pull_request"], self.server.branch
+        if record is None or not is_stack_branch(pull.branch):
+            return None
+        place = task["place"]
+        if place["after"] or record["base"] != target:
+            names = [f"#{it['number']}" if it["number"] else it["short"] for it in place["lower"]]
+            first = names[0] if names else "the work below it"
+            return Wait(f"waits for {first} to reach {target}", needs_person=False)
+        if pull.base != target:
+            return Wait(f"is for {pull.base}: merge it there, or move it back to {target}")
+        return None
+
+    def _wanted_base(self, task: ForgeTask, record: PullRequestRecord) -> str | None:
+        """Return None while it is not clear what the pull request will be stacked on."""
+        place = task["place"]
+        if not place["after"]:
+            return self.server.branch
+        branches = [lower["branch"] for lower in place["lower"]]
+        base = branches[-1] if place["is_ready"] else record["base"]
+        return base if base in branches and base in self._listed else None
+
+    def _lacks_fix(self, client: Client, task: ForgeTask, pull: PullRequest) -> bool:
+        server, lower = self.server, self._listed.get(pull.base)
+        if lower is None:
+            return False
+        if any(server.link.known(it.branch) != it.head for it in (lower, pull)):
+            server.fetch(client)
+        below, head = server.link.known(pull.base), server.link.known(pull.branch)
+        if below is None or head is None or server.repository.contains(head, below):
+            return False
+        repository, tip = server.repository, server.known_tip()
+        floors = bases_of(repository, head, [*task["place"]["floors"], below])
+        return not stack.holds_all(repository, below, floors) or all(
+            stack.has_fix(repository, floor, below, tip) for floor in floors
+        )
+
+    def _merged_below(
+        self, client: Client, task: ForgeTask, record: PullRequestRecord, pull: PullRequest
+    ) -> PullRequest | None:
+        """Return *pull* as merged into the target, once the one that it went into is."""
+        prefix, commit = task_of(pull.base) or "", pull.merge_commit
+        carrier = next(
+            (it for it in self.find(client, [prefix]) if it["id"].startswith(prefix)), None
+        )
+        if commit is None:
+            raise ForgeDown(f"the forge does not say yet as what #{pull.number} was merged")
+        if task["is_claimed"]:
+            return None
+        if carrier and (landing := carrier["landing"]):
+            self.server.fetch(client)
+            if self.server.repository.contains(landing["merged"] or landing["commit"], commit):
+                return evolve(pull, base=landing["branch"], merge_commit=landing["commit"])
+        fields: dict[str, Any] = {"state": "merged", "base": pull.base, "needs_person": False}
+        fields["waits"] = f"is done when {pull.base} reaches {self.server.branch}"
+        if carrier and (lower := carrier["pull_request"]):
+            fields |= {"below": carrier["id"], "below_number": lower["number"]}
+        if carrier is None or carrier["stage"] in _OVER:
+            # That branch was left behind. The turn finds out whether the target has the change.
+            fields["is_outdated"] = True
+        if record["state"] != State.MERGED or (task["is_proposed"] and "is_outdated" in fields):
+            _record(client, task, **fields, head=pull.head or record["head"])
+        return None
+
+    def _reopened(
+        self, client: Client, task: ForgeTask, record: PullRequestRecord, pull: PullRequest
+    ) -> PullRequest:
+        """Undo that the forge has closed *pull*, as its base was deleted after a merge."""
+        server, below, key = self.server, record["stacked_on"], f"orphaned:{pull.closed_s:.0f}"
+        if below is None or pull.base != record["base"]:
+            return pull
+        server.fetch(client)
+        is_gone = server.link.known(pull.base) is None
+        floor = next(filter(server.repository.has, record["floors"]), None)
+        if key not in record["seen"]:
+            if not (is_gone and floor) or self.forge.pull(below["number"]).merged_s > pull.closed_s:
+                return pull
+            _record(client, task, seen=[*record["seen"], key])
+        # Without its base, a pull request can be neither reopened nor moved.
+        if is_gone and floor and (why := server.link.refusal(server.link.upload(floor, pull.base))):
+            raise TargetRefused(
+                f"the push to {pull.base} was refused: {why}",
+                hint="let this machine push to branches named mesh/*",
+            )
+        self.forge.edit_pull(pull.number, state="open")
+        return self.forge.pull(pull.number)
+
+    def sweep(self, client: Client, tasks: Sequence[ForgeTask]) -> None:
+        """Delete the branches of merged pull requests on which nothing is stacked any more."""
+        link, now_s = self.server.link, client.clock.now()
+        waiting = [task for task in tasks if task["stage"] not in _OVER]
+        used = {name for pull in self._listed.values() for name in (pull.branch, pull.base)}
+        for record in filter(None, (task["pull_request"] for task in waiting)):
+            used |= {record["branch"], record.get("base", "")}
+        known = self.server.repository.references(link.tracking("mesh/"))
+        names = sorted({name.removeprefix(link.tracking("")) for name in known} - used)
+        left = {name: prefix for name in names if (prefix := task_of(name))}
+        if not left or not self._sweeps.is_due(now_s, left):
+            return
+        self._sweeps.pause(now_s, SWEEP_S, SWEEP_S_MAX, left)
+        for task in self.find(client, list(left.values())):
+            merged, landing = task["pull_request"], task.get("landing")
+            if merged and landing and merged["branch"] in left:
+                self.server.clean_up(task["id"], landing["commit"], delivered=landing["merged"])
+
+
+def _record(client: Client, task: ForgeTask, **fields: Any) -> None:
+    client.call("pull_request_record", {"node": task["id"], "fields": as_pairs(fields)})
