@@ -15,7 +15,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from mesh.core.writes import AddToSet, Write
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.eligibility import REVERT, Eligibility, TaskFilter
 from mesh.operations.context import Context
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
@@ -51,6 +51,9 @@ def stackable_commit(context: Context, task_id: WorknodeId, target: str | None) 
     node = context.node
     delivery = current_delivery(node.replica, task_id)
     if delivery is None or node.tasks.stage(task_id, node.now().wall_ms) is not Stage.LANDING:
+        return None
+    # A reverted task must start from a target that lacks its change, and be told so.
+    if read_fields(node.replica, task_id).register(NS_PLAIN, REVERT):
         return None
     commit = delivery.document.get("commit")
     is_same = isinstance(delivery.target, dict) and delivery.target.get("branch") == target

@@ -133,6 +133,14 @@ def test_a_delivered_dependant_waits_until_the_task_has_landed_again(worker, ori
     assert files(origin) == ["b", "better", "shared"]
 
 
+def test_a_task_is_not_stacked_on_its_revert(worker):
+    one = worker(branch="main", check="true")
+    undo = revert(one, landed(one))["revert"]["id"]
+    step(worker("unable", branch="main"))
+    assert one.client.stage(undo) == "landing"
+    assert one.client.call("ready", {"claim": True, "stack": "main"}) is None
+
+
 def test_a_revert_that_breaks_the_check_does_not_land(worker, origin):
     """pytorch/test-infra 4845: a revert broke the work that had been built on it."""
     one = worker(branch="main", check="test ! -e b || test -e a")
