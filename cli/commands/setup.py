@@ -6,6 +6,7 @@ import os
 import tempfile
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -24,14 +25,23 @@ _NEXT = {
 }
 
 
+class _Agent(click.Choice):  # type: ignore[type-arg]
+    """The first argument. After --agent it is the first word of that agent's command instead."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        is_word = ctx is not None and isinstance(ctx.params.get("runs"), str)
+        return value if is_word else super().convert(value, param, ctx)
+
+
 @command("setup")
-@click.argument("agent", required=False, metavar="[AGENT]")
+@click.argument("agent", type=_Agent(TOOLS), required=False, metavar="[AGENT]")
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask. For scripts.")
 @click.option(
     "--agent",
     "runs",
     metavar="NAME",
+    is_eager=True,
     help="Have `mesh work` run this coding agent, with the arguments after --; for `custom` they "
     "are its command. Default: one that is installed.",
 )
@@ -66,10 +76,10 @@ def setup(
     sandboxes, but none that start programs. Other settings are kept.
     """
     if agent is not None and runs is None:
-        if agent not in TOOLS or words:
+        if words:
             raise UsageError(
-                f"{' '.join((agent, *words))!r:.80} is not one of {', '.join(TOOLS)}",
-                hint="name one of them; for any other agent: mesh setup --agent custom -- COMMAND",
+                f"`mesh setup {agent}` takes no further argument, but got {words[0]!r:.80}",
+                hint=f"to pass it to the worker's agent: mesh setup --agent {agent} -- ARGUMENTS",
             )
         return _connect(app, agent, **hooks)
     for name in filter(hooks.__getitem__, hooks):

@@ -226,7 +226,7 @@ def test_a_mistake_is_reported_before_anything_changes(machine, shop, script, co
 
 @pytest.mark.parametrize(
     "arguments",
-    [("--check",), ("vim",), ("--agent", "vim"), ("--agent", "custom"), ("--", "a", "b")],
+    [("--check",), ("vim",), ("--agent", "vim"), ("--agent", "custom"), ("claude", "b")],
 )
 def test_wrong_arguments_are_usage_errors(machine, shop, arguments):
     assert machine("first").run("setup", *arguments, cwd=shop).returncode == 2
