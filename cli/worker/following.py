@@ -49,7 +49,7 @@ def _follower(connection: Connection, job: LandingJob | None) -> Follower | None
     untyped = evolve(settings, typed={})
     if settings.project is None:
         return None
-    # A target that only this machine has chosen may be a branch to which anyone can push.
+    # Not the branch on which this command lands, to which other people may be able to push.
     target = str(settings.project.get("target") or untyped.text("target") or "")
     if not target:
         return None

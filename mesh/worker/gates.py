@@ -75,7 +75,7 @@ def _require_working_setup(repository: Repository, shell: Shell, setup: str | No
         if failed := prepare(worktree, shell, setup):
             raise Unavailable(
                 f"no worktree can be prepared on this machine: {failure(failed)}",
-                hint="correct `git config mesh.setup`, or install what it needs",
+                hint="correct the set-up command, or install what it needs",
             )
 
 

@@ -1,4 +1,4 @@
-"""A sandbox's policy. It comes from this machine's git configuration, never from the mesh."""
+"""A sandbox's policy. It comes from this clone's settings, never from the mesh."""
 
 from __future__ import annotations
 
@@ -98,12 +98,12 @@ def _path(key: str, value: str, top: Path) -> Path:
     path = Path(os.path.normpath(top / os.path.expanduser(value)))  # noqa: PTH111 - it never raises
     if not path.exists():
         raise UsageError(
-            f"the git setting {key} has {value!r:.200}, but {path} does not exist",
-            hint=f"create it, or correct the setting: git config --show-origin --get-all {key}",
+            f"the setting {key} has {value!r:.200}, but {path} does not exist",
+            hint="create it, or correct the setting; `mesh work --dry-run` shows its source",
         )
     if Path.home().resolve().is_relative_to(path.resolve()):
         raise UsageError(
-            f"the git setting {key} has {value!r:.200}, which contains your whole home",
+            f"the setting {key} has {value!r:.200}, which contains your whole home",
             hint="name the files and folders that the commands need",
         )
     return path
