@@ -81,6 +81,9 @@ class Models:
             self._judge_rung(program, task, model)
             if self._is_refused(program, agent, model):
                 return 75 if agent == "custom" else 1
+        # Each review is a task of its own, but those of one task's deliveries share a session.
+        if (title := program.environment["MESH_TASK_TITLE"]).startswith("Check: "):
+            task = title
         if agent == "custom":
             self._use_folder(program, task)
         elif not self._open_session(program, agent, task):
@@ -95,7 +98,7 @@ class Models:
         key = self._answered[_attempt(program)] = self._programs[program]
         session = self._sessions[key]
         session.tokens += _TOKENS
-        self._spent[session.owner[1]] += _TOKENS
+        self._spent[_attempt(program)[1]] += _TOKENS
         if agent == "claude":
             usage = {"modelUsage": {"any": {"inputTokens": session.tokens}}}
             program.print({"type": "result", "result": text, **usage})

@@ -100,7 +100,7 @@ class Project:
         if Path(program.argv[-1]).name == "check":
             return partial(self._check, usual)
         if title.startswith("Check: "):
-            return self._review
+            return partial(self.night.models.run, script=self._review)
         if self.change == "task" and title == self._editor and program.folder.exists():
             (program.folder / PATH).write_text(self._changed())
         return usual
@@ -115,7 +115,7 @@ class Project:
         return code
 
     async def _review(self, program):
-        return await self.night.reviews.review(program, partial(self.night.agent._answer, program))
+        return await self.night.reviews.review(program, partial(self.night.models.answer, program))
 
     def _is_approved(self):
         return any(

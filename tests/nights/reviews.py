@@ -59,8 +59,8 @@ class Reviews:
         await night.pause(1, 10)
         # It stays unclear when it is asked again, once at most for each task.
         is_again = "## Your last message" in prompt
-        # Codex is asked again in its session, which this script does not have.
-        is_clear = (is_again and title in self._confused) or program.argv[0].endswith("codex")
+        # Other agents are asked again in their session, which this script does not follow.
+        is_clear = (is_again and title in self._confused) or program.argv[0] in {"codex", "claude"}
         if self.random.random() < 0.35 and not is_clear:
             answer = self.random.choice(_AMBIGUOUS)
             if is_again:
