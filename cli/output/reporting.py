@@ -53,7 +53,8 @@ def wait_lines(wait: Mapping[str, Any] | None, said: str | None) -> list[str]:
 def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterator[str]:
     """Yield each cause, its tasks, how many others those hold up, and the next step."""
     for cause in causes:
-        tasks, count = cause["tasks"], cause["count"]
+        tasks = sorted(cause["tasks"], key=lambda task: -(task.get("holds_up") or 0))
+        count = cause["count"]
         is_list = any(task["message"] for task in tasks)
         head = f"{cause['message']}: {count}" if is_list else brief_message(cause["message"])
         lasted = "" if is_list else _lasted(cause)

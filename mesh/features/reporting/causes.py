@@ -131,14 +131,15 @@ async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
 async def _name_tasks(
     context: Context, cause: Cause, members: dict[WorknodeId, str], survey: Survey | None
 ) -> None:
-    """Fill in the first of a cause's tasks, which are those that hold up most."""
+    """Fill in those of a cause's tasks that hold up most, in their order of urgency."""
     held, slices = dict[WorknodeId, int](), TimeSlices(context.node)
     if survey:
         cause["holds_up"] = survey.holds_up(*members)
         for task in islice(members, _RANKED_MAX):
             held[task] = survey.holds_up(task)
             await slices.next()
-    for task in sorted(members, key=lambda task: -held.get(task, 0))[:NAMED_MAX]:
+    chosen = set(sorted(members, key=lambda task: -held.get(task, 0))[:NAMED_MAX])
+    for task in filter(chosen.__contains__, members):
         message = _shortened(members[task]) if cause["code"] in KINDS else None
         named = reference(context.node.replica, task)
         cause["tasks"].append({**named, "message": message, "holds_up": held.get(task)})

@@ -100,8 +100,9 @@ async def test_a_task_behind_two_reviews_is_counted_once_for_both(anna):
     await anna.new("one", after=[second])
     for task in (first, second):
         await finish(anna, task)
-    (cause,) = (await anna.do("report"))["causes"]
-    assert [(t["title"], t["holds_up"]) for t in cause["tasks"]] == [("second", 2), ("first", 1)]
+    report = await anna.do("report")
+    (cause,), text = report["causes"], query.report(report)
+    assert text.index("second  (holds up 2 tasks)") < text.index("first  (holds up 1 task)")
     assert cause["holds_up"] == 2
 
 
