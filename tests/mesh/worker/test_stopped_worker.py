@@ -15,6 +15,7 @@ from mesh.observe.processes import identity
 from mesh.worker.breaker import Breaker
 from mesh.worker.connection import Connection
 from mesh.worker.execution import Execution, Toolkit
+from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Fault, Outcome, Report
 from mesh.worker.runner import Worker
 from mesh.worker.workspaces import SharedFolder
@@ -42,7 +43,13 @@ def test_the_cause_is_shown_everywhere_until_a_worker_runs_again(
             process, stopping = identity(os.getpid()), threading.Event()
             session = sessions.of_process("worker", process)
             connection = Connection(node.home, process, session, stopping, print, print)
-            worker = Worker(Toolkit(None, SharedFolder(tmp_path)), connection, {}, True, Breaker())
+            worker = Worker(
+                Toolkit(PlainDriver(("true",)), SharedFolder(tmp_path)),
+                connection,
+                {},
+                True,
+                Breaker(),
+            )
             worker.run(1)
             nodes.run(paused_workers.publish, node)
             nodes.agree()
