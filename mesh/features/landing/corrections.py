@@ -15,6 +15,7 @@ from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.instructions import (
     Correction,
     corrections_of,
+    is_persons,
     is_workers,
     unseen_by,
     version_of,
@@ -88,18 +89,23 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
     if not corrections_of(replica, task) or not is_steerable(replica, task):
         return []
     claim = _finished_claim(replica, task)
-    if claim is None or not (version_of(replica, task, claim) or target_of(replica, task)):
+    run = next((run for run in runs_of(replica, task) if run.claim == claim), None)
+    if run is None or not (run.is_delivered or is_workers(replica, run.claim)):
         return []
     result = replica.store.task_state(task).result
-    ends = (run.end for run in runs_of(replica, task) if run.claim == claim and run.end)
-    delivered_hlc = next(ends, result or claim).hlc
+    delivered_hlc = (run.end or result or run.claim).hlc
+    is_recorded = version_of(replica, task, run.claim) is not None
+    is_agents = is_recorded or (run.is_delivered and not is_persons(replica, run.claim))
 
     def matters(one: Correction) -> bool:
+        if one.kind != "message" and not is_agents:
+            # Only the sender of a message has been told that it arrives or flags the work.
+            return False
         if one.kind != "message" and _DEFINING.isdisjoint(one.fields):
             return one.hlc < delivered_hlc
         return one.was_open or result is None or one.hlc < result.hlc
 
-    return list(filter(matters, unseen_by(replica, task, claim)))
+    return list(filter(matters, unseen_by(replica, task, run.claim)))
 
 
 def may_be_pushed(replica: Replica, task: WorknodeId) -> bool:

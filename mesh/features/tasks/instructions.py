@@ -16,6 +16,7 @@ from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
 from crdt.cells import LOG, REGISTER, SET, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import encode
+from mesh.core import sessions
 from mesh.core.workers import is_job_session
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER
@@ -164,8 +165,15 @@ def version_of(replica: Replica, task: WorknodeId, claim: Step) -> Version | Non
 
 def is_workers(replica: Replica, claim: Step) -> bool:
     """Return whether a job of `mesh work` has made a claim."""
-    agent = agent_of(replica, replica.author_of(claim.at), claim.session)
-    return is_job_session(session_name(replica, agent))
+    return is_job_session(_session_of(replica, claim))
+
+
+def is_persons(replica: Replica, claim: Step) -> bool:
+    return sessions.is_person(_session_of(replica, claim))
+
+
+def _session_of(replica: Replica, claim: Step) -> str:
+    return session_name(replica, agent_of(replica, replica.author_of(claim.at), claim.session))
 
 
 def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correction]:

@@ -258,6 +258,33 @@ def test_a_worker_that_records_nothing_has_only_what_came_before_its_claim(nodes
     assert alerted(ana) == {during}
 
 
+def test_without_a_landing_an_edit_flags_only_an_agents_delivery_and_a_message_any(nodes):
+    ana, flagged = nodes.client(PERSON), []
+    for session, has_gate in ((JOB, False), ("bob", True), ("@ben", True)):
+        for change in (tell, edit):
+            holder, task = nodes.client(session), ana.new("Cache")
+            if has_gate:
+                ana.call("gate_add", {"name": "eyes", "human": True, "on": task})
+            holder.call("claim", {"node": task})
+            change(ana, task)
+            holder.call("done", {"node": task})
+            flagged.append(is_flagged(ana, task))
+    assert flagged == [True, False, True, True, True, False]
+
+
+async def test_the_web_uis_text_is_a_persons_and_a_programs_comment_is_not(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        task = await anna.new("Cache")
+        page, bot = await anna.with_token(name="page-1"), await anna.with_token(may=["work"])
+        await bot.do("comment", node=task, text="Coverage fell")
+        await page.do("comment", node=task, text="Stop")
+        await page.do("update", node=task, append="Use Redis")
+        await page.do("tell", to=task, text="Now", now=True)
+        found = (await anna.do("worker_instructions", node=task))["corrections"]
+        assert [one["text"] or one["fields"] for one in found] == ["Stop", ["description"], "Now"]
+
+
 def test_untrusted_text_is_left_out_and_takes_nothing_back(nodes):
     ana, ben, job = nodes.client(PERSON), nodes.client("@ben", "ben"), nodes.client(JOB)
     task = ana.new("Cache")

@@ -1,0 +1,35 @@
+"""Corrections between a released node and one of this version arrive, or flag the work."""
+
+import sys
+
+import pytest
+
+from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
+from tests.released.mixed import converge, mixed_mesh
+
+pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
+
+
+def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_path):
+    origin = make_origin(tmp_path)
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    with mixed_mesh(tmp_path) as (new, old):
+        told, edited = (new.ok("create", title)["id"] for title in ("Told", "Edited"))
+        new.ok("gate", "add", "eyes", "--human")
+        converge(new, old)
+        # The agent stands in for a person who writes during its run.
+        tell = f"{sys.executable} -m cli --home {old.home} --session @ana"
+        script = f"touch $MESH_TASK_TITLE; {tell} tell {told} Redis; echo DONE: made"
+        words = ("work", "--until-empty", "--land", "main", "--agent", "custom")
+        done = old.run(*words, "--", "sh", "-c", script, cwd=clone(origin, "a"), **variables)
+        assert done.returncode == 0, done
+        old.ok("--session", "@ana", "update", edited, "-d", "Use Redis")
+        converge(new, old)
+        for task in (told, edited):
+            assert "instructions changed" in new.run("show", task).stdout
+
+        assert new.ok("--session", "@ana", "tell", told, "Again", "--now")["effect"] == "returned"
+        new.ok("--session", "@ana", "update", told, "-d", "Use Redis")
+        converge(new, old)
+        assert old.ok("show", told)["stage"] == "ready"
+        assert not any(name.startswith("_") for name in old.ok("show", told)["fields"])
