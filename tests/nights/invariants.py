@@ -60,6 +60,7 @@ class Judge:
         for operation, given in calls:
             self.night.reviews.judge_call(operation, given)
             self.night.models.judge_call(machine, operation, given)
+            self.night.corrections.judge_call(operation, given)
             if operation == "fail":
                 is_earned = (machine.name, given["node"]) in self.night.agent.at_fault
                 is_earned = is_earned or self.night.reviews.has_failed_early(machine, given)
@@ -206,6 +207,7 @@ class Judge:
             self._audit_task(night.tasks[task], view, landings[task], files, lines)
             night.reviews.audit(night.tasks[task], view, files)
             night.other_checks.audit(view)
+        await night.corrections.audit(self.shown, files)
         self._require(
             not any(name.startswith(BREAKS_CHECK) for name in files),
             "the target passes in the end",

@@ -23,6 +23,7 @@ from mesh.core.sessions import Process
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
+from tests.nights.corrections import Corrections
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
@@ -109,6 +110,7 @@ class Night:
         self.other_checks = OtherChecks(self)
         self.models = Models(self)
         self.reverts = Reverts(self)
+        self.corrections = Corrections(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -153,6 +155,7 @@ class Night:
             nursery.start_soon(self.people.review_in_the_mesh)
             nursery.start_soon(self.project.attend)
             nursery.start_soon(self.reverts.attend)
+            self.corrections.start(nursery)
             if self.site is not None:
                 nursery.start_soon(self.forge.attend)
             await self.judge.watch()

@@ -176,6 +176,7 @@ class Agent:
                     "a task starts with its prerequisites' work", f"{task.title}: {title}"
                 )
         (folder / task.title).write_text("work\n")
+        night.corrections.heed(program, task)
         if task.is_protected:
             (folder / "ci").mkdir(exist_ok=True)
             (folder / "ci" / task.title).write_text("work\n")

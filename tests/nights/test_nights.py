@@ -11,6 +11,7 @@ from random import Random
 import pytest
 from attrs import asdict
 
+from tests.nights.corrections import Correction
 from tests.nights.draw import Options
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.night import Night, Violation
@@ -110,4 +111,16 @@ def test_a_report_that_misses_finished_work_is_noticed(tmp_path, monkeypatch):
     night = Night(0, tmp_path, [], route="push", agent=None, has_gate=True)
     night.reviews.is_drawn = False
     with pytest.raises(Violation, match=r"the report's counts agree.*waits for a person"):
+        night.run()
+
+
+@pytest.mark.full
+def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.reporting.outcomes.missed_corrections", lambda *_: [])
+    night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    night.corrections.drawn = [
+        Correction(task.title, f"fix-{task.title}-0", "tell", "during", 1, False, 0)
+        for task in night.planned
+    ]
+    with pytest.raises(Violation, match="no work lands unflagged"):
         night.run()
