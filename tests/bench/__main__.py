@@ -34,6 +34,7 @@ BENCHMARKS = (
     "load",
     "revocation",
     "workers",
+    "steering",
     "sandbox",
     "backends",
     "landing",

@@ -30,7 +30,7 @@ OUTPUT_MB = (10, 200)
 
 
 @contextmanager
-def _worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[bytes]]:
+def running_worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[bytes]]:
     is_released = isinstance(machine, ReleasedMachine)
     with subprocess.Popen(
         [sys.executable, "-m", "cli", "--home", str(machine.home), "work", *words],
@@ -43,25 +43,25 @@ def _worker(machine: Machine, *words: str) -> Iterator[subprocess.Popen[bytes]]:
             process.kill()
 
 
-def _cpu_s(machine: Machine) -> float:
+def cpu_s(machine: Machine) -> float:
     used = usage(machine.pid or 0)
     assert used is not None
     return used.cpu_s
 
 
 def _cpu_per_edit_ms(machine: Machine, task: str) -> float:
-    call, before_s = Caller(Home(machine.home)), _cpu_s(machine)
+    call, before_s = Caller(Home(machine.home)), cpu_s(machine)
     for number in range(EDITS):
         call("update", node=task, set=[["title", f"edit {number}"]])
         time.sleep(EDIT_S)
     call.close()
-    return 1_000 * (_cpu_s(machine) - before_s) / EDITS
+    return 1_000 * (cpu_s(machine) - before_s) / EDITS
 
 
 def _peak_mib(machine: Machine, megabytes: int) -> float:
     machine.ok("create", "noisy")
     script = f"yes 'a line of output, of about 40 characters' | head -c {megabytes}000000"
-    with _worker(machine, "--", "sh", "-c", script) as worker:
+    with running_worker(machine, "--", "sh", "-c", script) as worker:
         assert worker.stdout is not None and b"done" in worker.stdout.readline()
         peak = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{worker.pid}/status").read_text())
     assert peak is not None
@@ -76,7 +76,7 @@ def _measure(machine: Machine, name: str) -> Iterator[Row]:
     yield Row("node CPU per edit", name, "no workers", _cpu_per_edit_ms(machine, task), "ms")
     with ExitStack() as stack:
         for _ in range(PROCESSES):
-            stack.enter_context(_worker(machine, "--jobs", str(JOBS), "--", "true"))
+            stack.enter_context(running_worker(machine, "--jobs", str(JOBS), "--", "true"))
         while sum(region["idle"] for region in machine.ok("regions")) < PROCESSES * JOBS:
             time.sleep(1)
         size = f"{PROCESSES * JOBS} idle workers"
