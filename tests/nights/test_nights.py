@@ -118,8 +118,9 @@ def test_a_report_that_misses_finished_work_is_noticed(tmp_path, monkeypatch):
 def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.features.reporting.outcomes.missed_corrections", lambda *_: [])
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    night.reviews.is_drawn = False
     night.corrections.drawn = [
-        Correction(task.title, f"fix-{task.title}-0", "tell", "during", 1, False, 0)
+        Correction(task.title, f"fix-{task.title}-0", "tell", "after", 1, False, 0)
         for task in night.planned
     ]
     with pytest.raises(Violation, match="no work lands unflagged"):
