@@ -32,7 +32,7 @@ _BULLET: Final = re.compile(r"(\s*)(?:[-*+•]|\d{1,6}[.)])\s+(.*)")
 _LOOSE: Final = re.compile(r"(\s*)(?:[-+•]\s*|\*(?!\*)\s*)?(?:\d[\d.]{0,12}\)?\s*)?(.*)")
 _TASK_LIKE: Final = re.compile(
     r"(?:^|[-*+>|])\s{0,8}\[[ xX~>/-]\](?![(\[:])\W{0,8}\w"
-    r"|^[\s#*+-]*(?:Task \d|T\d{3}\b(?![,:)])|TODO\b)"
+    r"|^[\s#*+-]*(?:Task \d|T\d{3}\b(?![,:)])|TO-?DO\b)"
 )
 _HEADING: Final = re.compile(r"\s{0,3}(#{1,6})\s+(.*)")
 _FENCE: Final = re.compile(r"\s*(`{3,}(?!.*`)|~{3,})")
