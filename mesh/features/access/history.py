@@ -18,6 +18,7 @@ from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.features.agents.registry import session_label
+from mesh.features.policy.edits import is_mark
 from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -125,7 +126,7 @@ def _rows_of(
     session = session_label(replica, entry.header.author, data.session)
     for index in range(len(data.ops)):
         op = parse_op(data, index)
-        if op is None or op.node != worknode_id or is_version(op):
+        if op is None or op.node != worknode_id or is_version(op) or is_mark(op):
             continue
         is_skipped = (entry.id, index) in skipped
         rows.append(

@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from capability import ops
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.workers import is_job_session
@@ -34,6 +35,11 @@ TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes"
 _WRITES_MAX: Final = 64
 _COMMENTING: Final = frozenset({"comment", "update", "edit"})
 _AGENT_NAME: Final = re.compile(rf"(\S+ )?({'|'.join(AGENT_PROGRAMS)})\S* \S+ at ")
+
+
+def is_mark(operation: ops.Op) -> bool:
+    """Return whether *operation* only says who has made the other changes of its entry."""
+    return isinstance(operation.payload, ops.Append) and operation.payload.name == MARKS
 
 
 def is_persons_name(name: Json) -> bool:
