@@ -22,9 +22,9 @@ from tests.mesh.worker.git.test_commands import wait_until
 from tests.mesh.worker.git.test_remote import script
 from tests.mesh.worker.project.test_bare_commands import set_up
 
-#: Runs one unit in an empty environment, again whenever it exits, until it is disabled.
+#: Runs each unit in an empty environment, again whenever it exits, until it is disabled.
 _MANAGER = """
-for unit; do :; done; here={folder}
+for unit; do :; done; here={folder}/units/$unit.d; mkdir -p $here
 case "$*" in
 *" enable "*)
   start=$(sed -n 's/^ExecStart=//p' "$XDG_CONFIG_HOME/systemd/user/$unit"); touch $here/on
@@ -43,10 +43,11 @@ def manager(tmp_path: Path) -> Iterator[dict[str, str]]:
     folder = tmp_path / "manager"
     script(folder / "systemctl", _MANAGER.format(folder=folder, root=ROOT))
     yield {"PATH": f"{folder}:{os.environ['PATH']}", "XDG_CONFIG_HOME": str(folder)}
-    (folder / "on").unlink(missing_ok=True)
-    with suppress(FileNotFoundError, ProcessLookupError):
-        os.kill(int((folder / "pid").read_text()), signal.SIGTERM)
-    wait_until(lambda: not (folder / "pid").exists())
+    for unit in folder.glob("units/*"):
+        (unit / "on").unlink(missing_ok=True)
+        with suppress(FileNotFoundError, ProcessLookupError):
+            os.kill(int((unit / "pid").read_text()), signal.SIGTERM)
+    wait_until(lambda: not any(folder.glob("units/*/pid")))
 
 
 @needs_systemd
@@ -170,3 +171,18 @@ def test_in_a_clone_that_is_set_up_the_service_is_a_bare_worker(
     running.ok("create", "first")
     wait_until(lambda: landed_titles(origin) == ["first"])
     running.ok("service", "remove", "work-shop", **manager)
+
+
+@needs_systemd
+@pytest.mark.full
+@pytest.mark.timeout(300)
+def test_a_stopped_node_gets_its_service_with_the_bare_worker(
+    running: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    origin = make_origin(tmp_path)
+    shop = set_up(origin)
+    running.ok("create", "first")
+    running.ok("down")
+    running.ok("service", "install", cwd=shop, **manager)
+    assert running.ok("service", "status", **manager)["active"]
+    wait_until(lambda: landed_titles(origin) == ["first"])
