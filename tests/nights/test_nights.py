@@ -11,6 +11,7 @@ from random import Random
 import pytest
 from attrs import asdict
 
+from mesh.worker.git.change import Change
 from tests.nights.corrections import Correction
 from tests.nights.draw import Options
 from tests.nights.faults import FAULTS, draw_faults
@@ -124,4 +125,16 @@ def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkey
         for task in night.planned
     ]
     with pytest.raises(Violation, match="no work lands unflagged"):
+        night.run()
+
+
+@pytest.mark.full
+def test_a_revert_that_changes_nothing_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "mesh.worker.git.revert._since_parent",
+        lambda repository, _, last: Change(repository, last, (last,), last),
+    )
+    night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    night.reverts.is_drawn = night.reverts.is_open = True
+    with pytest.raises(Violation, match=r"^a revert"):
         night.run()
