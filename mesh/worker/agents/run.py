@@ -79,7 +79,7 @@ class AgentRun:
     session: Session | None = None
     #: The command line of a new session.
     _argv: tuple[str, ...] = field(init=False)
-    #: That of this turn.
+    #: What this turn was given.
     _prompt: str = field(init=False)
     _meter: Meter = field(factory=Meter, init=False)
     #: The usage of the turns before this one.
