@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import TypedDict
 
 from capability.ids import WorknodeId
@@ -13,7 +12,7 @@ from mesh.features.tasks.eligibility import REVERT
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LANDED
 from mesh.worknode.reading import read_fields
-from mesh.worknode.text import id_text, node_of
+from mesh.worknode.text import node_of
 
 
 class Original(TypedDict):
@@ -66,19 +65,15 @@ def original_of(replica: Replica, revert: WorknodeId) -> Original | None:
     }
 
 
-def reverts_of(replica: Replica, task: WorknodeId) -> Iterator[tuple[WorknodeId, Original]]:
-    """Yield the reverts of a task's landings. The task depends on each."""
-    needs = map(node_of, read_fields(replica, task).members(NS_PLAIN, "depends_on", SET))
-    for other in sorted(filter(replica.store.exists, filter(None, needs))):
-        if (original := original_of(replica, other)) and original["task"] == id_text(task):
-            yield other, original
-
-
 def latest_revert(replica: Replica, task: WorknodeId) -> tuple[WorknodeId, Original] | None:
-    """Return the revert of a task's latest landing, in whatever stage it is."""
+    """Return the revert of a task's latest landing, in whatever stage. The task depends on it."""
     if (landed := mapping_at(replica, task, LANDED).get("commit")) is None:
         return None
-    return next((one for one in reverts_of(replica, task) if one[1]["commit"] == landed), None)
+    needs = map(node_of, read_fields(replica, task).members(NS_PLAIN, "depends_on", SET))
+    for other in sorted(filter(replica.store.exists, filter(None, needs))):
+        if (original := original_of(replica, other)) and original["commit"] == landed:
+            return other, original
+    return None
 
 
 def reverted(replica: Replica, task: WorknodeId) -> Reverted | None:

@@ -40,6 +40,7 @@ from mesh.features.policy.authorship import source_write
 from mesh.features.policy.gates import gates_of
 from mesh.features.tasks import shortcuts
 from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
+from mesh.features.tasks.stacking import layers_of
 from mesh.features.tree.handlers import reject_dependency_cycles
 from mesh.operations.args import LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context
@@ -99,7 +100,14 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
     if found := latest_revert(replica, task):
         revert, writes = found[0], _retry_writes(context, task, found[0])
     else:
+        _require_own_landing(context, task)
         revert, writes = _creation(context, task, args["reason"], dependants)
+        for other in (it for it in dependants if _landed_together(replica, it, task)):
+            context.warn(
+                f"{short_id(replica, other)} landed in its pull request, and is reopened too"
+            )
+            writes += shortcuts.reopen_writes(context, other, args["reason"])
+            writes.append(AddToSet(other, NS_PLAIN, "depends_on", node_value(revert)))
     if writes:
         _require_idle(context, task)
         await context.submit([*writes, *shortcuts.reopen_writes(context, task, args["reason"])])
@@ -115,6 +123,25 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
             for other in dependants
         ],
     }
+
+
+def _landed_together(replica: Replica, first: WorknodeId, second: WorknodeId) -> bool:
+    """Whether a forge has merged both at once: one's pull request was merged into the other's."""
+    ours, theirs = (mapping_at(replica, task, LANDED) for task in (first, second))
+    is_forges = FORGE_TREE in ours and FORGE_TREE in theirs
+    return is_forges and ours.get("commit") == theirs.get("commit")
+
+
+def _require_own_landing(context: Context, task: WorknodeId) -> None:
+    replica = context.node.replica
+    below = filter(None, (id_bytes(layer.task) for layer in layers_of(context, task)))
+    for other in filter(replica.store.exists, below):
+        if _landed_together(replica, task, other):
+            short = short_id(replica, other)
+            raise Precondition(
+                f"{short_id(replica, task)} landed in the pull request of task {short}",
+                hint=f"revert both: mesh reopen {short} --revert",
+            )
 
 
 def _require_idle(context: Context, task: WorknodeId) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from mesh.core.errors import Precondition
 from tests.mesh.worker.forge.test_pull_requests import reaches
+from tests.mesh.worker.forge.test_stacks import Stack
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(300)]
@@ -65,3 +67,16 @@ def test_a_pull_request_that_a_person_has_merged_with_git(team, script):
     team.site.edit_issue("reviewer", 1, state="closed")
     reaches(team, worker, task, "done")
     assert take_back(team, worker, task) == ["before"]
+
+
+def test_tasks_that_landed_in_one_pull_request_are_reopened_together(team):
+    """OptionChain-Simulator 128: one merge had carried a whole stack."""
+    stack = Stack(team).restart().chain("ab")
+    team.site.merge(2, "squash")
+    stack.until(lambda: "merged into #1" in stack.wait("b")["message"])
+    team.site.merge(1, "squash")
+    stack.until_done("ab")
+    with pytest.raises(Precondition):
+        team.person.call("reopen", {"node": stack.tasks["b"], "revert": True})
+    assert take_back(team, stack.worker, stack.tasks["a"]) == []
+    assert [stack.stage(name) for name in "ab"] == ["ready", "waiting"]
