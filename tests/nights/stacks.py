@@ -56,7 +56,9 @@ class Stacks:
     def merge_down(self, number):
         """Perhaps merge a stacked pull request that is green and undisputed."""
         night, site = self.night, self.night.site
-        if self.is_hasty and self.carried is None and site.merge_state(number) != "dirty":
+        is_planned = any(task.title == site.pulls[number]["title"] for task in night.planned)
+        is_due = self.is_hasty and self.carried is None and is_planned
+        if is_due and site.merge_state(number) != "dirty":
             self.carried = number
             site.merge(number, self.random.choice(("merge", "squash")))
             night.log("person", f"merges #{number} into the one below")

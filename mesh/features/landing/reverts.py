@@ -183,11 +183,17 @@ def _creation(
             f"{short} {why}, so there is nothing to revert",
             hint=f"only work that was merged with --land can be; see: mesh show {short}",
         )
+    stored = mapping_at(replica, task, RECORD)
+    if FORGE_TREE in landed and stored.get("round") == target["round"] and "carrier" in stored:
+        raise Precondition(
+            f"{short} landed inside the pull request of {stored['carrier']}, not by itself",
+            hint=f"revert both: mesh reopen {stored['carrier']} --revert",
+        )
     # Those who ask on both sides of a partition create the same task.
     parent = lineage(replica.store, task)[1]
     key = f"revert {id_text(task)} {commit[:20]}".encode()
     revert, branch = worknode_id(parent, CLASS_SHARED, key), str(landed.get("branch"))
-    number = mapping_at(replica, task, RECORD).get("number", 0) if FORGE_TREE in landed else None
+    number = stored.get("number", 0) if FORGE_TREE in landed else None
     record = {"task": id_text(task), "commit": commit, "merged": landed["merged"]}
     record |= {"round": target["round"], "pull_request": number}
     record |= {"delivered": change and change["commit"], "bases": change and change["bases"]}

@@ -175,6 +175,7 @@ class StackWatcher:
         if carrier and (landing := carrier["landing"]):
             self.server.fetch(client)
             if self.server.repository.contains(landing["merged"] or landing["commit"], commit):
+                _record(client, task, carrier=carrier["short"])
                 return evolve(pull, base=landing["branch"], merge_commit=landing["commit"])
         fields: dict[str, Any] = {"state": "merged", "base": pull.base, "needs_person": False}
         fields["waits"] = f"is done when {pull.base} reaches {self.server.branch}"

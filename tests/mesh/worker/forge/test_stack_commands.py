@@ -47,6 +47,8 @@ def create_chains(machine, source, commits):
 def replay(machine, site, folder, source, commits, *, squash, check, poll_s=0.5, timeout_s=400):
     """Let agents redo *commits* overnight, review them once, and require the right result."""
     clone, first = clone_of(site, folder), f"{commits[0]}^"
+    # The workflows of a project would wait for a runner.
+    site.call("owner", "PATCH", "", {"has_actions": False})
     start = f"git -C {source} archive {first} | tar x; git add -Af; git commit -qm start"
     sh(clone, f"git rm -qr .; {start}; git push -q; git config mesh.forgePoll {poll_s}")
     site.protect(approvals=1)
@@ -74,7 +76,9 @@ def replay(machine, site, folder, source, commits, *, squash, check, poll_s=0.5,
                 for it in (site.call("owner", "GET", f"/pulls/{n}") for n in site.pull_numbers())
             }
             for commit, pull in pulls.items():
-                shown = site.git(f"git diff --full-index {pull['base']['ref']}...{pull['head']['ref']}")
+                shown = site.git(
+                    f"git diff --full-index {pull['base']['ref']}...{pull['head']['ref']}"
+                )
                 assert shown == sh(source, f"git diff --full-index {commit}^ {commit}")
                 assert "Passed on the merge" in pull["body"]
             low = pulls[chains[-1][1]]

@@ -9,6 +9,7 @@ from __future__ import annotations
 import pytest
 from attrs import define, field
 
+from mesh.core.errors import Precondition
 from mesh.worker.protocols import Outcome
 from tests.mesh.worker.forge.front import Response
 from tests.mesh.worker.forge.gitea_server import eventually
@@ -280,6 +281,8 @@ def test_merged_into_the_one_below_it_is_done_when_that_lands(stack_on_each, met
     stack.until_done("abc")
     assert site.git("git show main:shared") == "start a b c" and site.pull_numbers() == [1, 2, 3]
     assert stack.team.person.show(stack.tasks["b"])["landing"]["branch"] == "main"
+    with pytest.raises(Precondition, match=stack.tasks["a"][:8]):
+        stack.team.person.call("reopen", {"node": stack.tasks["b"], "revert": True})
 
 
 def test_merged_into_a_branch_that_has_landed_it_gets_a_new_pull_request(stack):
