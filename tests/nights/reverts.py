@@ -103,6 +103,11 @@ class Reverts:
         await trio.sleep(self.random.uniform(1, 10))
         return "DONE: wrote the file"
 
+    def files_of(self, task):
+        """Return files of which each merge of *task* has one; none if it is not one of these."""
+        files = {"builder": {"built"}, "regret": {_WRONG, _RIGHT}, _REVERT: {"built"}}
+        return next((files[title] for title, key in self.ids.items() if key == task), set())
+
     def _finish_revert(self, program):
         night = self.night
         if night.options.agent is None:

@@ -97,14 +97,15 @@ class Reviews:
     def has_failed_early(self, machine, failure):
         """Whether *failure* is that of an early check, and the task's own fault."""
         task = self.night.tasks.get(failure["node"])
-        if task is None or not re.match(r"`[\w/]*(check|setup)`", failure.get("reason", "")):
+        written = {task.title} if task else self.night.reverts.files_of(failure["node"])
+        if not re.match(r"`[\w/]*(check|setup)`", failure.get("reason", "")):
             return False
         own = [run for run in self.night.checks if run.machine == machine.name and run.cause]
         # The manual's limit: the machine's trouble spans both runs on the merge, and then ends.
         spoiled = Counter(
-            run.tree for run in own if run.cause != "code" and task.title in run.files
+            run.tree for run in own if run.cause != "code" and written.intersection(run.files)
         )
-        is_broken = any(f"{BREAKS_CHECK}{task.title}" in run.files for run in own)
+        is_broken = any(f"{BREAKS_CHECK}{name}" in run.files for run in own for name in written)
         return is_broken or max(spoiled.values(), default=0) >= 2
 
     def audit(self, task, view, files):
