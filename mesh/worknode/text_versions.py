@@ -25,6 +25,9 @@ from crdt.text import merge
 from mesh.core.writes import SetMulti
 
 _PREFIX: Final = "_text:"
+#: A log in the namespace of the text that it is about. A mark has `fields`, and `by` if a person
+#: has changed them.
+MARKS: Final = "_edits"
 #: The fields that merge, each with the cell that holds its live versions.
 VERSION_CELLS: Final[Mapping[str, CellKey]] = {
     name: (ops.NS_PLAIN, _PREFIX + name, MULTI)
@@ -44,9 +47,11 @@ def _parents(version: bytes) -> list[bytes]:
     return [version[start : start + _DIGEST_BYTES] for start in starts]
 
 
-def is_version(operation: ops.Op) -> bool:
-    """Return whether *operation* only records the edit ancestry of a text field, for merging."""
+def is_about_edit(operation: ops.Op) -> bool:
+    """Return whether *operation* only records the ancestry or the author of another change."""
     payload = operation.payload
+    if isinstance(payload, ops.Append):
+        return payload.name == MARKS
     return isinstance(payload, ops.MultiValue) and payload.name.startswith(_PREFIX)
 
 

@@ -18,7 +18,6 @@ from capability.verifier import data_of
 from crdt.hlc import milliseconds
 from mesh.core import sessions
 from mesh.features.agents.registry import session_label
-from mesh.features.policy.edits import is_mark
 from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -28,7 +27,7 @@ from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import NAMESPACE_NAMES
 from mesh.worknode.store import Store
 from mesh.worknode.text import TRASH_NAME, Json, id_text, iso, to_json
-from mesh.worknode.text_versions import is_version
+from mesh.worknode.text_versions import is_about_edit
 from mesh.worknode.view import Views
 
 #: The reason shown for a valid move that had no effect.
@@ -126,7 +125,7 @@ def _rows_of(
     session = session_label(replica, entry.header.author, data.session)
     for index in range(len(data.ops)):
         op = parse_op(data, index)
-        if op is None or op.node != worknode_id or is_version(op) or is_mark(op):
+        if op is None or op.node != worknode_id or is_about_edit(op):
             continue
         is_skipped = (entry.id, index) in skipped
         rows.append(

@@ -11,7 +11,6 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from capability import ops
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.workers import is_job_session
@@ -23,11 +22,9 @@ from mesh.operations.context import Context
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.text_versions import MARKS
 from mesh.worknode.view import kind_of
 
-#: A log in the namespace of the text that it is about. A mark has `fields`, and `by` if a person
-#: has changed them.
-MARKS: Final = "_edits"
 COMMENTS: Final = "comments"
 #: The fields that a prompt quotes.
 TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
@@ -35,11 +32,6 @@ TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes"
 _WRITES_MAX: Final = 64
 _COMMENTING: Final = frozenset({"comment", "update", "edit"})
 _AGENT_NAME: Final = re.compile(rf"(\S+ )?({'|'.join(AGENT_PROGRAMS)})\S* \S+ at ")
-
-
-def is_mark(operation: ops.Op) -> bool:
-    """Return whether *operation* only says who has made the other changes of its entry."""
-    return isinstance(operation.payload, ops.Append) and operation.payload.name == MARKS
 
 
 def is_persons_name(name: Json) -> bool:

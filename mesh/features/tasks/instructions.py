@@ -22,7 +22,6 @@ from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER
 from mesh.features.policy.edits import (
     COMMENTS,
-    MARKS,
     TEXTS,
     is_persons_comment,
     is_persons_name,
@@ -33,6 +32,7 @@ from mesh.worknode.record import Worknode
 from mesh.worknode.task_messages import task_messages
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import Json, to_json
+from mesh.worknode.text_versions import MARKS
 
 #: A log in the work namespace, to which a worker adds what its run has been given.
 SEEN: Final = "_seen"
