@@ -192,14 +192,16 @@ class StackWatcher:
         self, client: Client, task: ForgeTask, record: PullRequestRecord, pull: PullRequest
     ) -> PullRequest:
         """Undo that the forge has closed *pull*, as its base was deleted after a merge."""
-        server, below, key = self.server, record["stacked_on"], f"orphaned:{pull.closed_s:.0f}"
-        if below is None or pull.base != record["base"]:
+        server, key = self.server, f"orphaned:{pull.closed_s:.0f}"
+        # The record may name an earlier base, since only a turn changes that.
+        below = self.forge.find_pull(pull.base, server.branch) if task_of(pull.base) else None
+        if below is None:
             return pull
         server.fetch(client)
         is_gone = server.link.known(pull.base) is None
         floor = next(filter(server.repository.has, record["floors"]), None)
         if key not in record["seen"]:
-            if not (is_gone and floor) or self.forge.pull(below["number"]).merged_s > pull.closed_s:
+            if not (is_gone and floor) or below.merged_s > pull.closed_s:
                 return pull
             _record(client, task, seen=[*record["seen"], key])
         # Without its base, a pull request can be neither reopened nor moved.
