@@ -150,8 +150,9 @@ class Models:
 
     def _use_folder(self, program, task):
         folder = Path(program.environment["MESH_TASK_STATE_DIR"])
-        # A goal has one folder for its planner and one for its judge.
-        key = program.machine.name, task, task in self.night.tasks or folder
+        # A goal has one folder for its planner and one for its judge, and reviews go by title.
+        has_several = task == self.night.goal.id or task.startswith("Check: ")
+        key = program.machine.name, task, has_several and folder
         if [path.name for path in folder.iterdir()] != [task] * (key in self._furnished):
             self.night.violate("a custom agent's folder lasts, and is its task's alone", task)
         (folder / task).touch()
