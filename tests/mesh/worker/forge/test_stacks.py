@@ -311,6 +311,18 @@ def test_one_that_is_closed_with_its_base_is_opened_again(stack_on_each):
     stack.until_deleted("a")
 
 
+def test_one_that_is_moved_and_then_closed_with_its_new_base_is_opened_again(stack):
+    site = stack.chain("abc").team.site
+    site.merge(2)
+    site.deletion = "kept"
+    site.merge(1, "squash")
+    sh(stack.team.clone("person"), f"git push -q origin :{stack.branch('a')}")
+    assert (stack.pull("c").state, stack.record("c")["base"]) == ("closed", stack.branch("b"))
+    stack.until_at_bottom("c")
+    assert stack.pull("c").state == "open" and site.pull_numbers() == [1, 2, 3]
+    assert stack.shows("c") == ["c", "shared"]
+
+
 def test_one_that_a_person_has_closed_stays_closed(stack):
     site = stack.chain("ab").team.site
     site.edit_issue("reviewer", 2, state="closed")
