@@ -102,7 +102,7 @@ class StackWatcher:
         if task["stage"] in _OVER:
             return pull
         if pull.state is State.CLOSED and record["state"] == State.OPEN:
-            pull = self._reopened(client, task, record, pull)
+            pull = self._reopened(client, record, pull)
         base = self._wanted_base(task, record)
         if pull.state is not State.OPEN or base is None:
             return pull
@@ -189,10 +189,10 @@ class StackWatcher:
         return None
 
     def _reopened(
-        self, client: Client, task: ForgeTask, record: PullRequestRecord, pull: PullRequest
+        self, client: Client, record: PullRequestRecord, pull: PullRequest
     ) -> PullRequest:
         """Undo that the forge has closed *pull*, as its base was deleted after a merge."""
-        server, key = self.server, f"orphaned:{pull.closed_s:.0f}"
+        server = self.server
         # The record may name an earlier base, since only a turn changes that.
         below = self.forge.find_pull(pull.base, server.branch) if task_of(pull.base) else None
         if below is None:
@@ -200,10 +200,12 @@ class StackWatcher:
         server.fetch(client)
         is_gone = server.link.known(pull.base) is None
         floor = next(filter(server.repository.has, record["floors"]), None)
-        if key not in record["seen"]:
-            if not (is_gone and floor) or below.merged_s > pull.closed_s:
-                return pull
-            _record(client, task, seen=[*record["seen"], key])
+        if is_gone and floor:
+            self._mark_orphans(client, below)
+        # Another pull request's visit may have marked this one since *record* was read.
+        records = filter(None, (task["pull_request"] for task in self.find(client, [])))
+        if not any(it["number"] == pull.number and _orphaned(pull) in it["seen"] for it in records):
+            return pull
         # Without its base, a pull request can be neither reopened nor moved.
         if is_gone and floor and (why := server.link.refusal(server.link.upload(floor, pull.base))):
             raise TargetRefused(
@@ -212,6 +214,17 @@ class StackWatcher:
             )
         self.forge.edit_pull(pull.number, state="open")
         return self.forge.pull(pull.number)
+
+    def _mark_orphans(self, client: Client, below: PullRequest) -> None:
+        """Note all that were closed with the branch of *below*, before restoring it hides that."""
+        for task in self.find(client, []):
+            record = task["pull_request"]
+            if record and record["state"] == State.OPEN and is_stack_branch(record["branch"]):
+                pull = self.forge.pull(record["number"])
+                is_closed = (pull.state, pull.base) == (State.CLOSED, below.branch)
+                is_new = _orphaned(pull) not in record["seen"]
+                if is_closed and is_new and below.merged_s <= pull.closed_s:
+                    _record(client, task, seen=[*record["seen"], _orphaned(pull)])
 
     def sweep(self, client: Client, tasks: Sequence[ForgeTask]) -> None:
         """Delete the branches of merged pull requests on which nothing is stacked any more."""
@@ -230,6 +243,10 @@ class StackWatcher:
             merged, landing = task["pull_request"], task.get("landing")
             if merged and landing and merged["branch"] in left:
                 self.server.clean_up(task["id"], landing["commit"], delivered=landing["merged"])
+
+
+def _orphaned(pull: PullRequest) -> str:
+    return f"orphaned:{pull.closed_s:.0f}"
 
 
 def _record(client: Client, task: ForgeTask, **fields: Any) -> None:

@@ -323,6 +323,18 @@ def test_one_that_is_moved_and_then_closed_with_its_new_base_is_opened_again(sta
     assert stack.shows("c") == ["c", "shared"]
 
 
+def test_two_that_are_closed_with_one_base_are_both_opened_again(stack):
+    site = stack.chain("ab").team.site
+    stack.add("c", "a", script="echo c > c")
+    site.deletion = "git"
+    site.merge(1, "squash")
+    assert [stack.pull(it).state for it in "bc"] == ["closed", "closed"]
+    for name in "bc":
+        stack.until_at_bottom(name)
+    assert [stack.pull(it).state for it in "bc"] == ["open", "open"]
+    assert site.pull_numbers() == [1, 2, 3]
+
+
 def test_one_that_a_person_has_closed_stays_closed(stack):
     site = stack.chain("ab").team.site
     site.edit_issue("reviewer", 2, state="closed")
