@@ -187,7 +187,7 @@ DRILLS: Final[dict[str, Drill]] = {
         "entries buffered behind a gap are applied but not stored (`mesh.replica.admission`)",
         plant("mesh.replica.admission:Admission", "_admit", bugs.drops_buffered_entries),
         evolve(_KILLS, faults=("reorder", "drop", "isolated")),
-        ("causal order",),
+        ("causal order", ASSERTION),
         seed=2,
     ),
     "repaired in haste": Drill(
