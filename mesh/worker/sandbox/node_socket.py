@@ -8,8 +8,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import asdict
-
 from mesh.api.socket.client import RESPONSE_TIMEOUT_S
 from mesh.core.errors import MeshError, Unavailable
 from mesh.operations.envelope import failure, status_of
@@ -42,9 +40,10 @@ def serve(relay: Relay, folder: Path, home: Home, seat: Seat) -> None:
 
 def _confine(node: socket.socket, home: Home, seat: Seat) -> bool:
     """Connect to the node; return whether it has agreed to confine the connection."""
+    identity = {"session": seat.session, "process": seat.process, "node": seat.node}
     with suppress(MeshError, OSError, ValueError):
         node.settimeout(RESPONSE_TIMEOUT_S)
         node.connect(str(home.find_socket() or home.socket_path))
-        node.sendall(json.dumps({"op": CONFINE, "arguments": asdict(seat)}).encode() + b"\n\n")
+        node.sendall(json.dumps({"op": CONFINE, "arguments": identity}).encode() + b"\n\n")
         return "data" in json.loads(read_until(node, b"\n", _RESPONSE_BYTES_MAX)[0])
     return False

@@ -30,3 +30,14 @@ def test_it_lasts_through_a_failure_and_a_fallback(site, tool):
     assert shown["result"]["text"] == "small large spare", run
     assert [attempt["outcome"] for attempt in shown["attempts"]] == ["failed", "released", "done"]
     assert [(it["confined"], bool(it["folder"])) for it in shown["sessions"]] == [(True, True)]
+
+
+@pytest.mark.parametrize("tool", ["bubblewrap", "wrap"])
+def test_an_agent_that_has_one_still_reaches_its_node(site, tool):
+    site.start_node()
+    task = site.task("Greet")
+    confinement = ("--wrap", "env") if tool == "wrap" else ("--sandbox",)
+    agent = 'mesh comment "$MESH_TASK_ID" Hello && echo DONE: Said it.'
+    run = site.work(*confinement, "--agent", "custom", "--", "sh", "-c", agent)
+    comments = site.machine.ok("show", task)["fields"].get("comments", ())
+    assert [comment["text"] for comment in comments] == ["Hello"], run
