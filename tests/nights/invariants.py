@@ -280,7 +280,8 @@ class Judge:
             for task, view in self.shown.items():
                 if (machine.clone / ".worktrees" / task[:8]).exists():
                     yield f"the worktree of {task} on {machine.name}"
-                if view["stage"] == "done" and view["claim"]:
+                # A person who has taken a delivery back is shown that ended claim.
+                if view["stage"] == "done" and view["claim"] and view["claim"]["lease"] != "over":
                     yield f"a claim on {task}"
             for branch in self._branches_of_done_tasks(machine.clone):
                 yield f"the branch {branch} on {machine.name}"

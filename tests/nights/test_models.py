@@ -13,11 +13,14 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600
 
 
 def night_with(folder, *, agent="codex", fallback=None, quota_s=0.0, loss_rate=0.0):
-    """A night without faults, in which each of two tasks fails once."""
+    """A night without faults, in which each of two tasks fails once, on one machine."""
     plain = {"route": "push", "merge": False, "has_gate": False, "has_lander": False, "jobs": 1}
     night = Night(0, folder, [], agent=agent, until_empty=False, **plain)
     night.planned[:] = [evolve(task, after=(), flaws=("fails",)) for task in night.planned[:2]]
     night.goal.is_drawn = night.reviews.is_drawn = False
+    night.reverts.is_drawn = night.reverts.is_open = False
+    # Only a run on the same machine can resume a session.
+    night.machines[1].ills["down"] += 1
     models = night.models
     models.ladder, models.fallback, models.named = ["m0", "m1", "m2"], fallback, {}
     models.quota, models.loss_rate = (0, quota_s), loss_rate
