@@ -64,7 +64,7 @@ _DESCRIPTION: Final = """\
 Take the change of task {short} off `{branch}`, where it landed with commit {commit}. A lander \
 makes the revert. If it comes back for a conflict or a failed check, finish it: remove what is \
 left of that change, keep all later work, and adapt only what would break without it. Do not \
-write the change anew; task {short} does that afterwards."""
+write the change again; task {short} does that afterwards."""
 
 
 class Dependant(WorknodeRef):

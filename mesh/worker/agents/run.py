@@ -95,7 +95,7 @@ class AgentRun:
     _first: Transcript | None = field(default=None, init=False)
     #: The texts of `another_turn`, which a new session needs besides the prompt.
     _told: list[str] = field(factory=list, init=False)
-    #: Whether this turn continues a session, and can start anew if that is lost.
+    #: Whether this turn continues a session, and can start a new one if that is lost.
     _may_start_anew: bool = field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:

@@ -47,7 +47,7 @@ PASSWORD_HASH_ALGO = pbkdf2$10$50
 MAX_RESPONSE_ITEMS = 5
 [queue]
 TYPE = channel
-; The default type. A unique queue in a channel can lose an item for good if it is taken at once,
+; The default type. A unique queue in a channel can lose an item permanently if it is taken at once,
 ; and its pull request is then never mergeable (modules/queue/base_channel.go).
 [queue.pr_patch_checker]
 TYPE = level
