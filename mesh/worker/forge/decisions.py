@@ -286,9 +286,12 @@ def _for_people(seen: Observation) -> Wait | None:
 
 def _for_stack(seen: Observation, *, merges: bool) -> Wait | None:
     """Ask for the review that the target will need, so that one pass does for a whole stack."""
-    is_due = seen.approvals < max(seen.rules.approvals, not merges)
-    if seen.held and not seen.held.needs_person and is_due:
+    if seen.held is None or seen.held.needs_person:
+        return seen.held
+    if seen.approvals < max(seen.rules.approvals, not merges):
         return Wait("waits for a review")
+    if seen.rules.hides_approvals and not seen.approvals:
+        return Wait(f"{seen.held.message}, and may need a review: the token cannot read that rule")
     return seen.held
 
 

@@ -43,6 +43,7 @@ def read(api: Rest, branch: str) -> Rules:
         checks=tuple(sorted({name for part in parts for name in part.checks})),
         others=tuple(sorted({words for part in parts for words in part.others})),
         methods=tuple(name for name in _METHODS if all(name in part.methods for part in parts)),
+        hides_approvals=any(part.hides_approvals for part in parts),
         is_protected=any(part.is_protected for part in parts),
     )
 
@@ -61,7 +62,10 @@ def _parts(api: Rest, branch: str) -> Iterator[Rules]:
         summary = api.http.get(path, lambda it: it["protected"] and _classic(it["protection"]))
         if summary:
             yield summary
-            yield api.http.get(f"{path}/protection", _classic)  # For administrators only.
+            details = Rules(hides_approvals=True, methods=tuple(_METHODS))
+            with unless(403, 404):
+                details = api.http.get(f"{path}/protection", _classic)  # For administrators only.
+            yield details
 
 
 def _of_ruleset(found: Any) -> Rules:

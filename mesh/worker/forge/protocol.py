@@ -128,6 +128,7 @@ class Rules:
         others: In words, the rules that only the forge can evaluate.
         methods: The allowed methods, the preferred one first.
         hides_checks: The token cannot read the checks of apps.
+        hides_approvals: The token cannot read how many approvals are needed.
         is_protected: The forge may refuse a direct push.
         approvers: The only users whose approval counts, where the forge may count others too.
         refuses_stale: Likewise, an approval of an earlier change does not count.
@@ -138,6 +139,7 @@ class Rules:
     others: tuple[str, ...] = ()
     methods: tuple[str, ...] = ("merge", "squash", "rebase")
     hides_checks: bool = False
+    hides_approvals: bool = False
     is_protected: bool = False
     approvers: frozenset[str] | None = None
     refuses_stale: bool = False
