@@ -83,6 +83,10 @@ def test_every_sample_imports_its_expected_counts_idempotently() -> None:
         "memory-store.json": {"notes": 18},
     }  # fmt: skip
     assert len(wanted) == 18 + 5
+    # The table counts the task that is `on_hold` as pending, but deferred work stays deferred.
+    on_hold = "samples/sqlite/03-hive-alpha50-wal.db"
+    wanted[on_hold]["pending"] -= 1
+    assert read_all(STORES / on_hold).counts["statuses"]["blocked"] == 1
     node = a_node()
     for name, counts in wanted.items():
         contents = read_all(STORES / name)
