@@ -74,7 +74,9 @@ class Reports:
             work, done = report["work"], [t for t, view in shown.items() if view["stage"] == "done"]
             # Goals, repairs and reverts have invariants of their own.
             others = [t for t in done if t not in night.tasks and not landings[t]]
-            landed = [task for task in done if landings[task]]
+            # A task that was merged into the one below it has landed with that.
+            carried = {t for t in done if night.stacks.is_carried(shown[t]["title"])}
+            landed = [task for task in done if landings[task] or task in carried]
             self._require("done", work["done"], len(landed) + len(others))
             self._require("done by", sum(row["finished"] for row in work["by"]), work["done"])
             self._require("waiting for a person", work["awaiting_person"], 0)
