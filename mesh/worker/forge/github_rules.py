@@ -59,13 +59,20 @@ def _parts(api: Rest, branch: str) -> Iterator[Rules]:
         yield from api.http.pages(api.listing(f"/rules/branches/{branch}"), _of_ruleset)
     with unless(403, 404):
         path = api.path(f"/branches/{branch}")
-        summary = api.http.get(path, lambda it: it["protected"] and _classic(it["protection"]))
+        summary, is_classic = api.http.get(path, _summary)
         if summary:
             yield summary
-            details = Rules(hides_approvals=True, methods=tuple(_METHODS))
+            details = Rules(hides_approvals=is_classic, methods=tuple(_METHODS))
             with unless(403, 404):
                 details = api.http.get(f"{path}/protection", _classic)  # For administrators only.
             yield details
+
+
+def _summary(branch: Any) -> tuple[Rules | None, bool]:
+    """A branch also reads as protected if only rulesets apply."""
+    if not branch["protected"]:
+        return None, False
+    return _classic(branch["protection"]), bool(branch["protection"].get("enabled"))
 
 
 def _of_ruleset(found: Any) -> Rules:

@@ -67,7 +67,9 @@ class Rulebook:
 
     def summary(self):
         checks = {"contexts": list(self.checks) * (not self.is_ruleset), "checks": []}
-        return {"protected": True, "protection": {"required_status_checks": checks}}
+        # `enabled` is in the description's schema `branch-protection`, which is the classic one.
+        classic = {"enabled": not self.is_ruleset, "required_status_checks": checks}
+        return {"protected": True, "protection": classic}
 
     def protection(self):
         reviews = {"required_approving_review_count": self.approvals}

@@ -78,7 +78,7 @@ def test_rules_are_read_as_far_as_the_token_may(stand_in, is_ruleset, user):
         approvals=2, checks=("test",), others=("resolved conversations",), methods=("rebase",)
     )
     if (is_ruleset, user) == (False, "bot"):
-        expected = Rules(checks=("test",), methods=("merge", "rebase"))
+        expected = Rules(checks=("test",), methods=("merge", "rebase"), hides_approvals=True)
     assert adapter(stand_in, user).rules("main") == evolve(expected, is_protected=True)
 
 
