@@ -123,7 +123,7 @@ def _post(url: str, alert: dict[str, Any]) -> None:
     request = urllib.request.Request(url, data, headers)  # noqa: S310 - checked by `is_channel`
 
     class Redirects(urllib.request.HTTPRedirectHandler):
-        def http_error_301(self, *_: object) -> None:
+        def redirect_request(self, *_: object, **__: object) -> None:
             """Fail, since urllib would follow with a GET, and so lose the alert silently."""
 
     try:

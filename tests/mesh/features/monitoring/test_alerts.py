@@ -79,7 +79,7 @@ def test_file_and_webhook_get_the_same_alert(tmp_path: Path) -> None:
     assert len(long["content"]) == 2_000
 
 
-@pytest.mark.parametrize("status", [500, 429, 301, None])
+@pytest.mark.parametrize("status", [500, 429, 301, 302, 303, 307, None])
 def test_a_webhook_that_has_not_taken_an_alert_is_an_error(status: int | None) -> None:
     with receivers() as got:
         got.status = status
