@@ -118,23 +118,10 @@ class AgentOptions:
         Also warn if a known coding agent is run as a plain command, without --agent.
         """
         self._check_models(arguments)
-        if self.agent in PROFILES:
-            if arguments and Path(arguments[0]).name in PROFILES:
-                raise UsageError(
-                    f"--agent {self.agent} already names the program",
-                    hint=f"leave out {arguments[0]!r:.60}; what follows -- is passed to the agent",
-                )
-            if not self.dry_run:
-                find_program(self.agent)
-            return
         if self.agent is not None:
-            if not arguments:
-                raise UsageError(
-                    f"--agent {self.agent} needs the agent's command",
-                    hint=f"add it: mesh work --agent {self.agent} -- COMMAND",
-                )
+            program = program_of(self.agent, arguments, "work")
             if not self.dry_run:
-                find_program(arguments[0])
+                find_program(program)
             return
         if not arguments:
             raise UsageError(
@@ -222,6 +209,23 @@ class AgentOptions:
             setup = clone_settings().text("setup") if is_typed else None
             return ReviewWorkspace(Path.cwd(), wanted, stopping, setup)
         return GoalWorkspace(tasks, Path.cwd())
+
+
+def program_of(agent: str, arguments: Sequence[str], command: str) -> str:
+    """Return the program of `mesh COMMAND --agent AGENT -- ARGUMENTS`. Raises UsageError."""
+    if agent in PROFILES:
+        if arguments and Path(arguments[0]).name in PROFILES:
+            raise UsageError(
+                f"--agent {agent} already names the program",
+                hint=f"leave out {arguments[0]!r:.60}; what follows -- is passed to the agent",
+            )
+        return agent
+    if not arguments:
+        raise UsageError(
+            f"--agent {agent} needs the agent's command",
+            hint=f"add it: mesh {command} --agent {agent} -- COMMAND",
+        )
+    return arguments[0]
 
 
 def with_absolute_script(command: Sequence[str]) -> list[str]:

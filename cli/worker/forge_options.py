@@ -12,6 +12,7 @@ from mesh.core.errors import MeshError, Precondition, UsageError
 from mesh.worker.connection import Connection
 from mesh.worker.git.remote import VIA_MESH
 from mesh.worker.landing.lander import Lander
+from mesh.worker.project import validation
 
 if TYPE_CHECKING:
     from mesh.worker.forge.settings import ForgeSettings
@@ -41,10 +42,8 @@ def take_forge_settings(
         raise UsageError("--pull-request needs a target", hint="name one: --land BRANCH")
     if open_stacks and "open_stacks" in typed and not options.get("stack", True):
         raise UsageError("--open-stacks needs --stack", hint="add --stack")
-    if label and ("," in label or not label.strip() or len(label.encode()) > 200):
-        raise UsageError(
-            f"{label!r:.60} is not one label", hint="name one label, without a comma: --issues mesh"
-        )
+    if label:
+        validation.label(label)
     from mesh.worker.forge import settings  # noqa: PLC0415 - loads urllib and ssl
 
     return settings.ForgeSettings(

@@ -7,7 +7,6 @@ import shlex
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path
 from textwrap import indent
 
 from attrs import define, evolve, field
@@ -16,7 +15,7 @@ from cli.app import App
 from cli.client.repository import linked_project
 from cli.commands.clone_setup.project import Project, find_project
 from cli.commands.init import host_name
-from cli.worker.agent_options import with_absolute_script
+from cli.worker.agent_options import program_of, with_absolute_script
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker.agents.driver import AGENTS, PROFILES
@@ -203,19 +202,9 @@ def _choose_agent(
         return tuple(installed[:1])
     if agent not in AGENTS:
         raise UsageError(f"{agent!r:.60} is not an agent", hint=f"use one of {', '.join(AGENTS)}")
-    if agent in PROFILES and words and Path(words[0]).name in PROFILES:
-        raise UsageError(
-            f"--agent {agent} already names the program",
-            hint=f"leave out {words[0]!r:.60}; what follows -- is passed to the agent",
-        )
     if agent not in PROFILES:
-        if not words:
-            raise UsageError(
-                f"--agent {agent} needs the agent's command",
-                hint=f"add it: mesh setup --agent {agent} -- COMMAND",
-            )
         # `mesh work` may be started in another folder.
         words = with_absolute_script(words)
-    find_program(agent if agent in PROFILES else words[0])
+    find_program(program_of(agent, words, "setup"))
     is_recorded = (agent, tuple(words)) == (settings.text("agent"), settings.agent_words)
     return () if is_recorded else (agent, *words)

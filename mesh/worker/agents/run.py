@@ -96,13 +96,13 @@ class AgentRun:
     #: The texts of `another_turn`, which a new session needs besides the prompt.
     _told: list[str] = field(factory=list, init=False)
     #: Whether this turn continues a session, and can start a new one if that is lost.
-    _may_start_anew: bool = field(default=False, init=False)
+    _may_start_again: bool = field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._started_s, self._argv, self._prompt = self.clock(), self.command.argv, self.job.prompt
         if self.session is not None and (last := self.session.record).id is not None:
             self.command = self._turn(_RESUMING + self.job.prompt, last.id)
-            self._meter, self._may_start_anew = Meter.restore(last.counted), True
+            self._meter, self._may_start_again = Meter.restore(last.counted), True
 
     def feed(self, stream: Stream, text: str) -> None:
         transcript, reconnections = self.transcript, self.transcript.reconnections
@@ -154,7 +154,7 @@ class AgentRun:
             return self._turn(self._whole_prompt(self.transcript.answer))
         # A turn that was ended before any response may have left no trace in the session.
         prompt = text if self.transcript.has_begun else f"{self._prompt}\n{text}"
-        command, self._may_start_anew = self._turn(prompt, session), True
+        command, self._may_start_again = self._turn(prompt, session), True
         return command
 
     def follow_up(self, exit_code: int) -> Command | None:
@@ -162,7 +162,7 @@ class AgentRun:
         if self._first is not None:
             return None
         first, reading = self.transcript, self._conclude(exit_code)
-        if self._may_start_anew and self._has_lost_session(exit_code):
+        if self._may_start_again and self._has_lost_session(exit_code):
             return self._turn(self._whole_prompt())
         if not isinstance(reading, Incomplete) or reading.reminder is None:
             return None
@@ -197,7 +197,7 @@ class AgentRun:
             omits_usage=last.omits_usage,
         )
         self._other_output, self._retrying_since_s = OutputEnds(), None
-        self._prompt, self._may_start_anew = prompt, False
+        self._prompt, self._may_start_again = prompt, False
         if session is None:
             self._meter, self._is_remembered = Meter(), False
         more = self.profile.resume(session) if session and self.profile.resume else ()

@@ -57,16 +57,6 @@ def host(text: str) -> None:
 
 
 def variable(text: str) -> None:
-    from mesh.worker.sandbox.policy import NAME_PATTERN, WITHHELD  # noqa: PLC0415 - as above
+    from mesh.worker.sandbox.policy import require_variable  # noqa: PLC0415 - as above
 
-    if text in WITHHELD:
-        raise UsageError(
-            f"no confined command may see {text}",
-            hint="pass a token with fewer rights under another name",
-        )
-    if not NAME_PATTERN.fullmatch(text):
-        # It may be NAME=SECRET, so it is not quoted.
-        raise UsageError(
-            "an entry is not a variable's name",
-            hint="use NAME or PREFIX*; the value comes from the worker's environment",
-        )
+    require_variable(text, "it")

@@ -25,7 +25,7 @@ _VARIABLES: Final = (
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
 WITHHELD: Final = (*TOKEN_VARIABLES, "SSH_AUTH_SOCK")
-NAME_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
+_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_*]*")
 
 
 @frozen
@@ -50,16 +50,7 @@ class Policy:
         """Read the `mesh.allow*` keys; relative paths start at *top*. Raises UsageError."""
         names = [n for value in setting("mesh.allowEnv") for n in value.replace(",", " ").split()]
         for name in names:
-            if name in WITHHELD:
-                raise UsageError(
-                    f"the git setting mesh.allowEnv has {name}, which no confined command may see",
-                    hint="remove it; pass a token with fewer rights under another name",
-                )
-            if not NAME_PATTERN.fullmatch(name):
-                raise UsageError(
-                    "the git setting mesh.allowEnv has something other than a variable's name",
-                    hint="use NAME or PREFIX*; the value comes from the worker's environment",
-                )
+            require_variable(name, "the git setting mesh.allowEnv")
         readable, writable = (
             tuple(_path(key, value, top) for value in setting(key) if value)
             for key in ("mesh.allowRead", "mesh.allowWrite")
@@ -92,6 +83,21 @@ class Policy:
         if (settings := kept.get(name := "GIT_CONFIG_PARAMETERS")) is not None:
             kept[name] = settings.removeprefix(os.environ.get(name, "").strip()).strip()
         return kept
+
+
+def require_variable(name: str, place: str) -> None:
+    """Raise UsageError unless confined commands may be given *name*, which *place* lists."""
+    if name in WITHHELD:
+        raise UsageError(
+            f"{place} has {name}, which no confined command may see",
+            hint="remove it; pass a token with fewer rights under another name",
+        )
+    if not _PATTERN.fullmatch(name):
+        # It may be NAME=SECRET, so it is not quoted.
+        raise UsageError(
+            f"{place} has something other than a variable's name",
+            hint="use NAME or PREFIX*; the value comes from the worker's environment",
+        )
 
 
 def _path(key: str, value: str, top: Path) -> Path:
