@@ -21,6 +21,8 @@ from mesh.worker.git.worktree import Worktree
 
 #: Earlier tips of the target that are considered as bases. A guess: a busy day's pushes.
 TIPS_MAX: Final = 500
+#: Up to this many commits are looked up one by one, which mostly needs no process.
+_FEW: Final = 4
 _DIFFERENCE: Final = ("-r", "--no-renames", "--ignore-submodules=none")
 
 
@@ -52,17 +54,16 @@ class Change:
         return Change(self.repository, commit, bases, _merged(self.repository, bases))
 
     def files(self) -> list[str]:
-        listing = (*_DIFFERENCE, "--name-only", self.base, self.commit)
-        return self.repository.git.paths("diff-tree", *listing)
+        return self.repository.changed_files(self.base, self.commit)
 
     def deleted(self) -> list[str]:
-        listing = (*_DIFFERENCE, "--name-only", "--diff-filter=D", self.base, self.commit)
-        return self.repository.git.paths("diff-tree", *listing)
+        differences = self.repository.differences(self.base, self.commit)
+        return [path for path, after in differences.items() if not int(after.mode)]
 
     def rests_on(self, tips: Collection[str]) -> bool:
         """Whether every base is in the history of one of *tips*."""
-        listing = ("rev-list", "--max-count=1", *self.bases, "--not", *tips, "--")
-        return not self.repository.git(*listing)
+        contains = self.repository.contains
+        return all(base in tips or any(contains(tip, base) for tip in tips) for base in self.bases)
 
     def undone_since(self, start: Change) -> list[str]:
         """
@@ -104,12 +105,20 @@ class Change:
 
 def bases_of(repository: Repository, commit: str, foreign: Iterable[str]) -> tuple[str, ...]:
     """Return the newest ancestors of *commit* in the history of *foreign*, which is untrusted."""
-    names = "".join(f"{name}\n" for name in dict.fromkeys(foreign) if is_commit_id(name))
-    listed = repository.git("cat-file", "--batch-check=%(objectname) %(objecttype)", stdin=names)
-    known = [line.split()[0] for line in listed.split("\n") if line.endswith(" commit")]
+    names = list(filter(is_commit_id, dict.fromkeys(foreign)))
+    if commit in names and repository.has(commit):
+        return (commit,)
+    if len(names) <= _FEW:
+        known = list(filter(repository.has, names))
+    else:
+        asked = "".join(f"{name}\n" for name in names)
+        lines = repository.git("cat-file", "--batch-check=%(objectname) %(objecttype)", stdin=asked)
+        known = [line.split()[0] for line in lines.split("\n") if line.endswith(" commit")]
     if not known:
         return ()
-    return tuple(sorted(repository.git.run("merge-base", "--all", commit, *known).output.split()))
+    question = ("merge-base", "--all", repository.resolve(commit) or commit, *known)
+    found = repository.answers.fact(repository.git, *question, codes=(0, 1))
+    return tuple(sorted(found.output.split()))
 
 
 def tips_of(repository: Repository, reference: str) -> list[str]:
@@ -127,7 +136,7 @@ def below(repository: Repository, commits: Iterable[str], own: Collection[str]) 
     while todo:
         commit = todo.pop()
         if commit in own and commit not in seen:
-            todo += repository.git("rev-parse", f"{commit}^@").split()
+            todo += repository.parents_of(commit)
         seen.add(commit)
     return sorted(seen.difference(own))
 

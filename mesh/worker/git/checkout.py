@@ -181,7 +181,9 @@ class GitCheckout:
                 f"{change.base[:12]}"
             )
         if self.remote is not None and worktree.is_usable() and branch.opening is not None:
-            problems += completeness.gaps(worktree, change, branch.opening.modified)
+            problems += completeness.gaps(
+                worktree, change, branch.status(), branch.opening.modified
+            )
         return problems
 
     def _publish(self, remote: Remote, commit: str) -> None:

@@ -8,7 +8,7 @@ only if every other clone can get what it points to.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -43,14 +43,18 @@ def absorb_repositories(worktree: Worktree, start: str) -> list[str]:
     return notes
 
 
-def gaps(worktree: Worktree, change: Change, already_modified: Collection[str]) -> list[str]:
+def gaps(
+    worktree: Worktree, change: Change, status: Sequence[str], already_modified: Collection[str]
+) -> list[str]:
     """
     Return a reason for each part of the work in *worktree* that other clones could not get.
 
-    *already_modified* are the submodules that the set-up command changes.
+    *change* is checked out there, with this `status`. *already_modified* are the submodules that
+    the set-up command changes.
     """
     reasons = []
-    if nested := _nested(worktree, change.base):
+    may_nest = status or moved_pointers(worktree, change.base, change.commit)
+    if nested := _nested(worktree, change.base) if may_nest else []:
         reasons.append(
             f"{name_files(nested)}: a separate git repository, whose files cannot be committed; "
             "delete it, ignore it, remove its .git folder, or add it with `git submodule add`"
@@ -70,7 +74,7 @@ def gaps(worktree: Worktree, change: Change, already_modified: Collection[str]) 
             f"{name_files(missing)}: a Git LFS pointer whose content is not in this clone; write "
             "the file's real content"
         )
-    if skipped := _skipped(worktree, nested):
+    if status and (skipped := _skipped(worktree, nested)):
         reasons.append(f"{name_files(skipped)}: git cannot add it; make it readable, or delete it")
     return reasons
 
@@ -86,9 +90,9 @@ def modified_submodules(worktree: Worktree) -> list[str]:
 
 def moved_pointers(worktree: Worktree, before: str, after: str) -> dict[str, str]:
     """Return the commit of each submodule or nested repository that *after* adds or moves."""
-    raw = worktree.git.paths("diff-tree", "-r", "--ignore-submodules=none", before, after)
-    changes = zip((entry.split() for entry in raw[::2]), raw[1::2], strict=True)
-    return {path: fields[3] for fields, path in changes if fields[1] == _GITLINK}
+    names = (worktree.head() if name == "HEAD" else name for name in (before, after))
+    differences = worktree.repository.differences(*names)
+    return {path: new.object for path, new in differences.items() if new.mode == _GITLINK}
 
 
 def _nested(worktree: Worktree, start: str) -> list[str]:

@@ -81,7 +81,7 @@ def trailers(unmerged: Unmerged) -> str:
 def recorded(repository: Repository, commit: str) -> Unmerged:
     """Return the conflicts that were unresolved when *commit* was made."""
     entries = []
-    for line in repository.git("cat-file", "commit", commit).split("\n"):
+    for line in repository.text_of(commit).split("\n"):
         if line.startswith(f'{_TRAILER}"'):
             with suppress(ValueError):
                 entries.append(json.loads(line.removeprefix(_TRAILER)))

@@ -5,14 +5,11 @@ from __future__ import annotations
 import base64
 import tempfile
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Final
 
 from mesh.core.errors import MeshError
 from mesh.storage import spool
 from mesh.worker import uploads
-from mesh.worker.git import project_values
-from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.shell import ShellResult, mask
@@ -29,10 +26,7 @@ def is_shared(repository: Repository) -> bool:
 
     `git config mesh.shareDiffs false` forbids it.
     """
-    with suppress(GitError):
-        git, common = repository.git, repository.common
-        return project_values.flag(git, common, "mesh.shareDiffs", default=True)
-    return True
+    return repository.flag("mesh.shareDiffs", default=True)
 
 
 def patch_uploads(

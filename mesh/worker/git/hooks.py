@@ -105,7 +105,7 @@ def remove(repository: Repository) -> Path:
 
 
 def _is_redirected(repository: Repository) -> bool:
-    local = repository.git.run("config", "--local", "core.hooksPath").output
+    local = repository.config("--local", "core.hooksPath").output
     return bool(repository.setting(_PREVIOUS)) and local.endswith("/mesh/hooks\n")
 
 

@@ -57,12 +57,12 @@ class Opening:
                 for head, line in zip(lines[::2], lines[1::2], strict=False)
             }
 
-        if commit == self.commit or not (new := unpublished(commit)):
+        if commit == self.commit:
             return []
         tips = repository.references("refs/heads/")
-        users = unpublished(*(tips[name] for name in self.branches if name in tips))
-        made = worktree.commits_made() if users else set()
-        authored = set(new.values())
+        if not (users := unpublished(*(tips[name] for name in self.branches if name in tips))):
+            return []
+        made, authored = worktree.commits_made(), set(unpublished(commit).values())
         return [
             found for found, author in users.items() if author in authored and found not in made
         ][:_COMMITS_MAX]

@@ -113,8 +113,11 @@ class Git:
 
         Raises GitError if git exits with an error, or MachineTrouble if the cause is the machine.
         """
-        result = self.require_intact(self.run(*arguments, stdin=stdin))
-        if result.code:
+        return self.output_of(arguments, self.run(*arguments, stdin=stdin))
+
+    def output_of(self, arguments: Sequence[str], result: Result) -> str:
+        """Return or raise as a call with *arguments* does, given its *result*."""
+        if self.require_intact(result).code:
             raise GitError(self._failure(arguments, result.reason))
         return result.output.removesuffix("\n")
 

@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
-from attrs import frozen
+from attrs import Factory, field, frozen
 
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import project_values, references
-from mesh.worker.git.process import MECHANICAL, Git, is_commit_id
+from mesh.worker.git.answers import Answers
+from mesh.worker.git.process import MECHANICAL, Git, Result, is_commit_id
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import Obstacle
 
@@ -47,6 +49,13 @@ class SigningFailed(Obstacle, Precondition):
         self.reason = reason
 
 
+class Difference(NamedTuple):
+    """What one path is after a change. A deleted one has the mode `000000`."""
+
+    mode: str
+    object: str
+
+
 @frozen
 class Repository:
     """
@@ -61,6 +70,9 @@ class Repository:
     top: Path
     common: Path
     clock: Clock = SYSTEM
+    answers: Answers = field(
+        default=Factory(lambda self: Answers(self.common), takes_self=True), eq=False, repr=False
+    )
 
     @classmethod
     def open(cls, folder: Path, clock: Clock = SYSTEM) -> Repository:
@@ -102,7 +114,7 @@ class Repository:
         head = self.head()
         if (self.common / "shallow").exists():
             return None
-        return self.git("rev-list", "--first-parent", "--max-parents=0", head)
+        return self.fact("rev-list", "--first-parent", "--max-parents=0", head)
 
     def full_identity(self) -> str:
         """
@@ -124,12 +136,25 @@ class Repository:
 
     def configured(self, name: str) -> list[str]:
         """Return all values that git itself has for a key."""
-        return self.git.run("config", "-z", "--get-all", name).output.split("\0")[:-1]
+        return self.config("-z", "--get-all", name).output.split("\0")[:-1]
+
+    def config(self, *arguments: str) -> Result:
+        """Run `git config` with *arguments*, which must only read."""
+        return self.answers.config(self.git, *arguments)
+
+    def flag(self, name: str, *, default: bool) -> bool:
+        """Return a `setting` that is true or false, or *default* if it is neither."""
+        fallback = [str(default), *project_values.layered(self.common, name, ())][-1]
+        found = self.config("--type=bool", f"--default={fallback}", name)
+        return default if found.code else found.output == "true\n"
 
     # -- commits and references ------------------------------------------------------------------
 
     def resolve(self, name: str) -> str | None:
         """Return the commit for a full ref name or object id; None if this clone lacks it."""
+        named = name if is_commit_id(name) else self.answers.reference(name)
+        if named is not None and (not named or self.has(named)):
+            return named or None
         found = self.git.run(
             "rev-parse", "-q", "--verify", "--end-of-options", f"{name}^{{commit}}"
         )
@@ -137,11 +162,36 @@ class Repository:
 
     def has(self, commit: object) -> bool:
         """Whether *commit*, an untrusted value, is the full id of a commit in this clone."""
-        return is_commit_id(commit) and self.resolve(str(commit)) == commit
+        return is_commit_id(commit) and self.answers.commit(self.git, str(commit)) is not None
+
+    def fact(self, *arguments: str) -> str:
+        """Like `git`, for a command whose output depends only on objects that it names by id."""
+        return self.git.output_of(arguments, self.answers.fact(self.git, *arguments, codes=(0,)))
+
+    def text_of(self, commit: str) -> str:
+        """Return the headers and the message of *commit*. Raises GitError if it is missing."""
+        text = self.answers.commit(self.git, commit) if is_commit_id(commit) else None
+        return self.git("cat-file", "commit", commit) if text is None else text
+
+    def tree_of(self, commit: str) -> str:
+        return self.text_of(commit).partition("\n")[0].removeprefix("tree ")
+
+    def parents_of(self, commit: str) -> list[str]:
+        return re.findall(r"(?m)^parent (\w+)$", self.text_of(commit).partition("\n\n")[0])
 
     def contains(self, tip: str, commit: str) -> bool:
         """Whether *commit* is *tip* or one of its ancestors."""
-        return tip == commit or self.git.succeeds("merge-base", "--is-ancestor", commit, tip)
+        if tip == commit:
+            return True
+        question = ("merge-base", "--is-ancestor", commit, tip)
+        if not (is_commit_id(tip) and is_commit_id(commit)):
+            return self.git.succeeds(*question)
+        if self.has(tip) and self.has(commit):
+            if commit in self.parents_of(tip):
+                return True
+            if tip not in self.parents_of(commit):
+                return self.answers.fact(self.git, *question, codes=(0, 1)).code == 0
+        return False
 
     def is_branch_name(self, name: object) -> bool:
         """Whether *name* is a valid branch name that git cannot take for anything else."""
@@ -150,7 +200,10 @@ class Repository:
             and name.isprintable()
             and not name.startswith(("-", "+", "refs/"))
             and name not in {"HEAD", "@"}
-            and self.git.succeeds("check-ref-format", f"refs/heads/{name}")
+            and (
+                self.answers.reference(f"refs/heads/{name}") is not None
+                or self.git.succeeds("check-ref-format", f"refs/heads/{name}")
+            )
         )
 
     def references(self, *patterns: str, merged_into: str | None = None) -> dict[str, str]:
@@ -162,13 +215,26 @@ class Repository:
     def set_reference(self, name: str, commit: str) -> None:
         arguments = (*MECHANICAL, "update-ref", "-m", "mesh", name, commit)
         if name.startswith("refs/mesh/"):
+            if self.answers.reference(name) == commit and self.has(commit):
+                return
             if self.git.succeeds(*arguments):
                 return
             references.repair(self, name)
         self.git(*arguments)
 
     def changed_files(self, base: str, commit: str) -> list[str]:
-        return self.git.paths("diff-tree", "-r", "--name-only", "--no-renames", base, commit)
+        return list(self.differences(base, commit))
+
+    def differences(self, before: str, after: str) -> dict[str, Difference]:
+        """Return the paths in which two commits or trees differ, with their state in *after*."""
+        trees = [self.tree_of(name) if self.has(name) else name for name in (before, after)]
+        if trees[0] == trees[1]:
+            return {}
+        listing = ("diff-tree", "-z", "-r", "--no-renames", "--ignore-submodules=none", *trees)
+        run = self.fact if all(map(is_commit_id, trees)) else self.git
+        words = run(*listing).split("\0")
+        changes = zip(map(str.split, words[::2]), words[1::2], strict=False)
+        return {path: Difference(fields[1], fields[3]) for fields, path in changes}
 
     def commit_tree(
         self, tree: str, parents: list[str], message: str, *, must_sign: bool = False
@@ -201,7 +267,7 @@ class Repository:
             self.commit_tree("HEAD^{tree}", [], "test\n", must_sign=True)
 
     def signs_commits(self) -> bool:
-        return self.git.run("config", "--type=bool", "commit.gpgSign").output.strip() == "true"
+        return self.config("--type=bool", "commit.gpgSign").output.strip() == "true"
 
     # -- worktrees and locks ---------------------------------------------------------------------
 

@@ -68,6 +68,7 @@ class TaskBranch:
     opening: Opening | None = None
     #: Conflicts that are unresolved, but that the index does not list at the moment.
     _carried: Unmerged = field(factory=dict)
+    _status: list[str] | None = None
 
     @property
     def repository(self) -> Repository:
@@ -159,7 +160,7 @@ class TaskBranch:
         Work on a detached HEAD or another branch is merged in; if it conflicts, see `stranded`.
         Repositories that were created since *base* are committed as files.
         """
-        tip = self.tip()
+        tip, self._status = self.tip(), None
         if not self.worktree.is_usable() and tip is not None:
             self.notes.append(
                 f"The command removed or damaged its worktree {self.worktree.folder}."
@@ -174,7 +175,8 @@ class TaskBranch:
         commit, files = self._snapshot(one_line(self.title) or "Uncommitted changes")
         if files:
             self.notes.append(f"{COMMITTED_NOTE}{self.name}: {name_files(files)}")
-        self.worktree.git.run("rebase", "--quit")
+        if (directory := self.worktree.git_directory()) and any(directory.glob("rebase-*")):
+            self.worktree.git.run("rebase", "--quit")
         if self.opening is not None and (reason := self._borrowing(commit, tip)):
             # Not a name under mesh/, which a later attempt could be told to continue.
             kept = f"unpublished/{self.name}-{commit[:12]}"
@@ -226,6 +228,13 @@ class TaskBranch:
             index.unlink()
             self.worktree.git("read-tree", "HEAD")
 
+    def status(self) -> list[str]:
+        """Return what `git status` lists after `commit`. Git scans all files for it, so once."""
+        if self._status is None:
+            listing = ("--porcelain", "-unormal", "--ignore-submodules=none")
+            self._status = self.worktree.git.paths("status", *listing)
+        return self._status
+
     def _unsaved(self) -> list[str]:
         """
         Return the paths in the worktree whose changes the task's branch cannot contain.
@@ -233,10 +242,9 @@ class TaskBranch:
         These are modified submodules and nested repositories.
         """
         git = self.worktree.git
-        status = git.paths("status", "--porcelain", "-unormal", "--ignore-submodules=none")
         opened_at = self.opening.commit if self.opening else "HEAD"
         moved = completeness.moved_pointers(self.worktree, opened_at, "HEAD")
-        changed = {entry[3:] for entry in status}
+        changed = {entry[3:] for entry in self.status()}
         if changed:
             changed -= case_twins(self.worktree.folder, git.paths("ls-files"))
         return sorted({*changed, *moved})
@@ -274,7 +282,7 @@ class TaskBranch:
         return self.repository.commit_tree(tree, [head, *merging], message), files
 
     def _is_attached(self) -> bool:
-        return self.worktree.git.run("symbolic-ref", "HEAD").output == f"refs/heads/{self.name}\n"
+        return self.worktree.branch() == f"refs/heads/{self.name}"
 
     def _switch(self, commit: str, branch: str | None = None) -> None:
         """

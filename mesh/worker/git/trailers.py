@@ -8,6 +8,7 @@ from itertools import pairwise
 from string import Template
 from typing import TYPE_CHECKING, Final
 
+from mesh.worker.git import landings
 from mesh.worker.git.commit_body import credit_text, summary_text
 from mesh.worker.git.process import is_commit_id, valid_unicode
 from mesh.worker.git.repository import Repository
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 #: The file on the target that has the template of a squashed commit's message.
 TEMPLATE_PATH: Final = ".mesh/commit.txt"
-_TASK: Final = "Mesh-Task"
+_TASK: Final = landings.TRAILER
 #: Names the delivered commit where that is not the second parent.
 _DELIVERED: Final = "Mesh-Commit"
 _TEMPLATE_CHARACTERS_MAX: Final = 10_000
@@ -67,20 +68,18 @@ def _co_authors(repository: Repository, tip: str, commit: str | None) -> str:
 def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] | None:
     """Return the commit in *tip*'s history that landed *key*, and the commit that was delivered."""
     assert re.fullmatch(r"[a-z0-9/]+", key), "the node builds keys from an id and a number"
-    # Not only first parents: after a `git pull`, earlier landings are behind a second parent.
-    search = ("--max-count=1", "-E", f"--grep=^{_TASK}: {key}$", "--format=%P%n%B")
-    found = repository.git("rev-list", *search, tip).split("\n", 2)
-    if len(found) < 3:
-        return None
-    commit, parents = found[0].removeprefix("commit "), found[1].split()
-    return commit, next(
-        filter(is_commit_id, [*_values(found[2], _DELIVERED), *parents[1:], commit])
-    )
+    tip = repository.resolve(tip) or tip
+    for commit in landings.commits_with(repository, tip, key):
+        if repository.contains(tip, commit):
+            named = _values(repository.text_of(commit), _DELIVERED)
+            candidates = (*named, *repository.parents_of(commit)[1:], commit)
+            return commit, next(filter(is_commit_id, candidates))
+    return None
 
 
 def landed_task(repository: Repository, commit: str) -> str | None:
     """Return the id of the task that *commit* landed."""
-    keys = _values(repository.git("rev-list", "--max-count=1", "--format=%B", commit), _TASK)
+    keys = _values(repository.text_of(commit), _TASK)
     return keys[-1].partition("/")[0] if keys else None
 
 

@@ -19,7 +19,15 @@ from mesh.core import reflog
 from mesh.storage.agent_sessions import TAKEN_OVER
 from mesh.worker.confinement import is_confined
 from mesh.worker.git import filters
-from mesh.worker.git.process import MECHANICAL, NETWORK_S_MAX, Git, GitError, Result, valid_unicode
+from mesh.worker.git.process import (
+    MECHANICAL,
+    NETWORK_S_MAX,
+    Git,
+    GitError,
+    Result,
+    is_commit_id,
+    valid_unicode,
+)
 from mesh.worker.git.repository import Repository
 
 #: File names in one message.
@@ -123,10 +131,26 @@ class Worktree:
         return self.folder.rename(next(name for name in names if not name.exists()))
 
     def head(self) -> str:
-        return self.git("rev-parse", "--verify", "HEAD")
+        named = self._head().removeprefix("ref: ")
+        is_plain = is_commit_id(named) or self.repository.answers.reference(named)
+        found = self.repository.resolve(named) if is_plain else None
+        return found or self.git("rev-parse", "--verify", "HEAD")
+
+    def branch(self) -> str:
+        """Return the reference that is checked out; empty if HEAD is detached."""
+        named = self._head().removeprefix("ref: ")
+        if self.repository.answers.reference(named):
+            return named
+        return self.git.run("symbolic-ref", "HEAD").output.strip()
+
+    def _head(self) -> str:
+        directory = self.git_directory()
+        return os.fsdecode((directory / "HEAD").read_bytes()).strip() if directory else ""
 
     def merging(self) -> list[str]:
         """Return the commit of the merge that is in progress, if any."""
+        if (directory := self.git_directory()) and not (directory / "MERGE_HEAD").exists():
+            return []
         return self.git.run("rev-parse", "-q", "--verify", "MERGE_HEAD").output.split()
 
     def commits_made(self) -> set[str]:
@@ -216,13 +240,13 @@ def search(
     repository: Repository, tree: str, pattern: str, paths: Sequence[str]
 ) -> dict[str, list[str]]:
     """Return the matches of *pattern* in each of *paths* in *tree*, whatever their attributes."""
+    assert is_commit_id(tree) or not paths
     found = defaultdict(list)
     options = ("-zoaE", "--no-color", "--no-line-number", "--no-column", "--no-recurse-submodules")
     for at in range(0, len(paths), _PATHS_MAX):
         chosen = paths[at : at + _PATHS_MAX]
-        listed = repository.git.run(
-            "--literal-pathspecs", "grep", *options, pattern, tree, "--", *chosen
-        )
+        question = ("--literal-pathspecs", "grep", *options, pattern, tree, "--", *chosen)
+        listed = repository.answers.fact(repository.git, *question, codes=(0, 1))
         for path, match in re.findall(rf"{tree}:([^\0]*)\0(.*)\n", listed.output):
             found[path].append(match)
     return dict(found)

@@ -58,7 +58,7 @@ class Merger:
     _prepared: str | None = None
 
     def tree_of(self, commit: str) -> str:
-        return self.worktree.repository.git("rev-parse", f"{commit}^{{tree}}")
+        return self.worktree.repository.tree_of(commit)
 
     def merge(self, base: str, commit: str) -> str | list[str]:
         """Return a merge of *commit* onto *base*, or the files that conflict."""

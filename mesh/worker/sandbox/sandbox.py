@@ -253,9 +253,6 @@ def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
     if name == "write-tree":
         # It saves the index, for which git filters the files that are as new as the index.
         return not filters.scripts(Git(folder))
-    if tuple(arguments) == ("rebase", "--quit") and (layout := Layout.of(folder)):
-        # Every attempt ends with this, and a cell costs ten times as much as git does.
-        return not any(layout.directory.glob("rebase-*"))
     return name in _PLUMBING or (name == "diff-index" and "--cached" in arguments)
 
 
