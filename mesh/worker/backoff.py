@@ -36,3 +36,7 @@ class Backoff:
         pause_s = min(limit_s, math.ldexp(first_s, min(self.tries - 1, _DOUBLINGS_MAX)))
         self.subject, self.pause_s, self.due_s = subject, pause_s, now_s + pause_s
         return pause_s
+
+    def reset(self) -> None:
+        """End the pause, and let the next one be as short as the first."""
+        self.tries, self.pause_s, self.due_s = 0, 0.0, -math.inf

@@ -13,6 +13,7 @@ from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
 from mesh.worker.git.change import Change
 from mesh.worker.git.pull_branch import since_replaced
+from mesh.worker.git.pusher import lease
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.git.worktree import name_files
@@ -193,8 +194,7 @@ class Proposal:
         link = self.server.link
         refusal = self.server.hook.refusal(new, branch, old)
         if refusal is None:
-            lease = f"--force-with-lease=refs/heads/{branch}:{old or ''}"
-            result = link.upload(new, branch, lease)
+            result = link.upload(new, branch, lease(branch, old))
             if "[rejected]" in result.output:
                 return False
             refusal = link.refusal(result)

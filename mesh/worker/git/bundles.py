@@ -21,6 +21,7 @@ from mesh.worker.git import leftovers
 from mesh.worker.git.filters import uses_lfs
 from mesh.worker.git.pre_push import PrePush
 from mesh.worker.git.process import MECHANICAL, is_commit_id
+from mesh.worker.git.push_rate import PushRate
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, ChangeRefused, NoLander
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
@@ -46,9 +47,11 @@ class BundleRemote:
     branch: str
     hook: PrePush
     via: str = field(default=VIA_MESH, init=False)
+    rate: PushRate = field(init=False)
     _identity: str = field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.rate = PushRate(self.repository, self.via)
         self._identity = self.repository.full_identity()
 
     @property
@@ -94,6 +97,7 @@ class BundleRemote:
         onto: str,
         worktree: Worktree | None = None,  # noqa: ARG002 - the interface
         task: str | None = None,
+        delivered: str | None = None,  # noqa: ARG002
     ) -> bool:
         if task is not None:
             self._require_no_lfs(onto, commit)

@@ -7,12 +7,13 @@ from typing import Final
 from attrs import define, field
 
 from mesh.worker.backoff import Backoff
+from mesh.worker.git.push_rate import RateReached
 from mesh.worker.git.remote import VIA_MESH, Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.protocols import Client
 
-#: The pause after an attempt's first push of a checkpoint, and its limit as it doubles. GitHub
-#: recommends at most six pushes a minute to a repository, which the limit allows 30 agents.
+#: The pause after an attempt's first push of a checkpoint, and its limit as it doubles. It keeps
+#: one attempt from taking every push that the rate has to spare, and spares servers without a rate.
 PAUSE_S: Final = 60.0
 PAUSE_S_MAX: Final = 300.0
 #: A pause is also this many times what the checkpoint took, as with a slow hook or network.
@@ -33,7 +34,7 @@ class Checkpoints:
     ) -> str | None:
         """Publish a snapshot of the worktree if one is due, and return it."""
         began_s = client.clock.now()
-        if began_s < self._due_s:
+        if began_s < self._due_s or not remote.rate.has_spare():
             return None
         commit = branch.snapshot()
         state = (branch.tip(), branch.repository.git("rev-parse", f"{commit}^{{tree}}"))
@@ -41,6 +42,8 @@ class Checkpoints:
             return None
         try:
             remote.checkpoint(client, task, branch.name, commit)
+        except RateReached:
+            return None
         finally:
             is_push = remote.via != VIA_MESH
             pause_s = self._pushes.pause(began_s, PAUSE_S, PAUSE_S_MAX) if is_push else 0.0

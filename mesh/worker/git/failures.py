@@ -48,6 +48,11 @@ def lacks_scope(result: Result) -> bool:
     return _SCOPE.search(result.output + result.errors) is not None
 
 
+def lacks_atomic(result: Result) -> bool:
+    """Whether the server, or git's helper for it, knows no atomic pushes. Nothing was sent."""
+    return "does not support --atomic" in result.errors
+
+
 def is_passing(result: Result) -> bool:
     return "rejected]" in result.output and bool(_PASSING.search(result.output + result.errors))
 

@@ -100,8 +100,8 @@ def _check_server(remote: ServerRemote, client: Client) -> None:
     # The user's clone may remember a branch that has been renamed since.
     remote.repository.git.run("update-ref", "-d", link.tracking("mesh"))
     tip = remote.fetch(client)
-    # Anyone may fetch from a public repository. This logs in for writing, and sends nothing.
-    link.require(link.push("--dry-run", "--force", f"{tip}:refs/heads/mesh/preflight"))
+    # Anyone may fetch from a public repository.
+    link.log_in_for_pushes(tip)
 
 
 def _signing_error(repository: Repository) -> Precondition | None:

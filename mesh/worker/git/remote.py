@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from mesh.core.errors import Denied, Unavailable
+from mesh.worker.git.push_rate import PushRate
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.obstacles import Obstacle
@@ -87,6 +88,10 @@ class Remote(Protocol):
     def via(self) -> str:
         """How commits travel: the name of a git remote, or `mesh` for replicated git bundles."""
 
+    @property
+    def rate(self) -> PushRate:
+        """The limit on pushes. The methods wait for it, or raise `RateReached` after a stop."""
+
     def fetch(self, client: Client) -> str:
         """Fetch the target branch into this clone, and return its tip commit."""
 
@@ -109,7 +114,11 @@ class Remote(Protocol):
         """Upload *commit*, the head of a task's *branch*, for other machines to fetch."""
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:
-        """Upload *commit*, a snapshot of unfinished work on *branch*, without starting CI."""
+        """
+        Upload *commit*, a snapshot of unfinished work on *branch*, without starting CI.
+
+        It never waits for the rate, but raises `RateReached`.
+        """
 
     def push(
         self,
@@ -119,12 +128,14 @@ class Remote(Protocol):
         onto: str,
         worktree: Worktree | None = None,
         task: str | None = None,
+        delivered: str | None = None,
     ) -> bool:
         """
         Advance the target branch from *onto* to its descendant *commit*; False if it moved.
 
         The pre-push hook runs in *worktree*, which has *commit* checked out and is set up, or else
         in a temporary one. A refusal can be blamed on the change only if *task* is given.
+        The same push may then do the work of `clean_up`, to which *delivered* belongs.
         """
 
     def clean_up(self, task: str, tip: str, *, delivered: str | None = None) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Mapping
 from typing import Final
 
 from attrs import define, field
@@ -11,7 +11,10 @@ from mesh.core.branches import prefix_of
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import PrePush
+from mesh.worker.git.process import Result
 from mesh.worker.git.publishing import UNPUBLISHED
+from mesh.worker.git.push_rate import PushRate, RateReached
+from mesh.worker.git.pusher import lease
 from mesh.worker.git.remote import ChangeRefused, TargetRefused
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server_link import ServerLink
@@ -36,6 +39,7 @@ class ServerRemote:
     via: str
     branch: str
     hook: PrePush
+    rate: PushRate
     link: ServerLink = field(init=False)
     _target: ServerTarget = field(init=False)
     #: The trees that only the target has refused since the last landing. They are not tried again
@@ -51,7 +55,7 @@ class ServerRemote:
                 f"the repository {self.repository.top} has no remote {self.via!r:.80}",
                 hint="name one with --via REMOTE, or land without a git server: --via mesh",
             )
-        self.link = ServerLink(self.repository, self.via)
+        self.link = ServerLink(self.repository, self.via, rate=self.rate)
         self._target = ServerTarget(self.link, self.branch)
 
     def fetch(self, client: Client) -> str:
@@ -86,9 +90,11 @@ class ServerRemote:
     def _publish(self, commit: str, branch: str, old: str | None) -> str | None:
         if refusal := self.hook.refusal(commit, branch, old):
             return refusal
-        lease = () if old is None else (f"--force-with-lease=refs/heads/{branch}:{old}",)
-        result = self.link.upload(commit, branch, *lease)
-        if lease and "[rejected]" in result.output:
+        link, options = self.link, () if old is None else (lease(branch, old),)
+        result = link.upload_lfs(commit, branch) or link.pusher.move_with_others(
+            commit, branch, *options
+        )
+        if options and "[rejected]" in result.output:
             result = self.link.upload(commit, branch)  # It may have been deleted, or moved ahead.
         elif (
             "[remote rejected]" in result.output
@@ -100,32 +106,52 @@ class ServerRemote:
         if "[rejected]" in result.output:
             # Another attempt has published different commits. Both are kept.
             result = self.link.upload(commit, f"{branch}.saved-{commit[:12]}")
-        if result.code == 0:
+        if result.code == 0 and self.repository.resolve(f"{CONTINUED}/{branch}"):
             self.repository.git.run("update-ref", "-d", f"{CONTINUED}/{branch}")
         return self.link.refusal(result)
 
     def checkpoint(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
         # Released workers fetch only branches, so a checkpoint cannot hide outside refs/heads.
         name, head = f"{branch}{_CHECKPOINT}", self._without_ci(commit)
-        refusal = self.hook.for_checkpoints().refusal(head, name, self.link.known(name))
-        if refusal := refusal or self.link.refusal(self.link.upload(head, name, "--force")):
+        link = self.link
+        if (refusal := self.hook.for_checkpoints().refusal(head, name, link.known(name))) is None:
+            failure = link.upload_lfs(head, name)
+            result = failure or link.pusher.move(head, name, "--force", may_wait=False)
+            refusal = link.refusal(result)
+        if refusal:
             raise _change_refused(refusal)
 
     def clean_up(
         self, task: str, tip: str, *, delivered: str | None = None, keep: str = ""
     ) -> None:
-        pattern, references = f"{self.link.tracking(prefix_of(task))}*", self.repository.references
-        names = references(f"{pattern}{_CHECKPOINT}", f"{pattern}{_PROBE}")
-        for holder in filter(self.repository.has, (tip, delivered)):
-            names |= references(pattern, merged_into=holder)
-        self._delete(
-            {name.removeprefix(self.link.tracking("")) for name in names} - {self.branch, keep}
-        )
+        obsolete = self._obsolete(task, tip, delivered)
+        obsolete.pop(keep, None)
+        self._delete(obsolete)
 
-    def _delete(self, branches: set[str]) -> None:
-        if branches:
-            with suppress(Unavailable):
-                self.link.push(*(f":refs/heads/{branch}" for branch in sorted(branches)))
+    def _obsolete(self, task: str, tip: str, delivered: str | None) -> dict[str, str | None]:
+        """
+        Return the branches of *task* that are needless once the target is at *tip*.
+
+        Each comes with the commit at which it must still be, or with None if any will do.
+        """
+        repository, folder = self.repository, self.link.tracking("")
+        holders = [holder for holder in (delivered, tip) if holder and repository.has(holder)]
+        obsolete: dict[str, str | None] = {}
+        for reference, commit in repository.references(f"{folder}{prefix_of(task)}*").items():
+            if reference.endswith((_CHECKPOINT, _PROBE)):
+                obsolete[reference.removeprefix(folder)] = None
+            elif any(repository.contains(holder, commit) for holder in holders):
+                obsolete[reference.removeprefix(folder)] = commit
+        obsolete.pop(self.branch, None)
+        return obsolete
+
+    def _delete(self, branches: Mapping[str, str | None]) -> None:
+        try:
+            self.link.pusher.delete(branches)
+        except RateReached:
+            raise  # The landing is not recorded yet, so the next lander comes here again.
+        except Unavailable:
+            pass
 
     def _without_ci(self, commit: str) -> str:
         """
@@ -149,15 +175,15 @@ class ServerRemote:
         onto: str,
         worktree: Worktree | None = None,
         task: str | None = None,
+        delivered: str | None = None,
     ) -> bool:
         assert self.repository.contains(commit, onto), "the lease below must not rewrite history"
-        old = None if self._target.start == onto else onto
         refusal = self.hook.refusal(commit, self.branch, onto, worktree)
         is_hooks = refusal is not None
         if refusal is None:
-            # A plain push would also succeed if the branch had been deleted or rewound meanwhile.
-            lease = f"--force-with-lease=refs/heads/{self.branch}:{old or ''}"
-            result = self.link.upload(commit, self.branch, lease)
+            obsolete = {} if task is None else self._obsolete(task, commit, delivered)
+            if (result := self._advance(client, commit, onto, obsolete)) is None:
+                return False
             if result.code == 0:
                 self._target.remember(commit)
                 self._blameless.clear()
@@ -167,7 +193,7 @@ class ServerRemote:
             if self.fetch(client) != onto or is_overtaken:
                 return False
             refusal = self.link.refusal(result)
-        tree = self.repository.git("rev-parse", f"{commit}^{{tree}}")
+        tree = self.repository.tree_of(commit)
         if task is not None and tree not in self._blameless:
             self._raise_if_refused_on_task_branch(task, commit, onto, by_hook=is_hooks)
             self._blameless.add(tree)
@@ -177,6 +203,21 @@ class ServerRemote:
             f"branch: `mesh land integration --instead-of {self.branch}` for the waiting tasks, "
             "and `--land integration` for workers",
         )
+
+    def _advance(
+        self, client: Client, commit: str, onto: str, obsolete: Mapping[str, str | None]
+    ) -> Result | None:
+        """Push the target, if possible with the deletion of *obsolete*; None if it has moved."""
+        # Without a lease, the push would also succeed if the branch had been deleted or rewound.
+        link, old = self.link, None if self._target.start == onto else onto
+        if failure := link.upload_lfs(commit, self.branch):
+            return failure
+        has_landed = link.pusher.move_and_delete(commit, self.branch, old, obsolete)
+        if has_landed:
+            return Result(0, "", "")
+        if has_landed is not None and self.fetch(client) != onto:
+            return None
+        return link.pusher.move(commit, self.branch, lease(self.branch, old))
 
     # -- whose fault a refusal is ----------------------------------------------------------------
 
@@ -212,7 +253,7 @@ class ServerRemote:
         name = f"{branch}{_PROBE}"
         refusal = self.link.refusal(self.link.upload(self._without_ci(commit), name, "--force"))
         if refusal is None:
-            self._delete({name})
+            self._delete({name: None})
         return refusal
 
 

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import glob
+import math
 import re
 import shutil
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Final
 
-from attrs import define, field
+from attrs import Factory, define, field
 
 from mesh.core.errors import Unavailable
 from mesh.worker.git import failures, leftovers
 from mesh.worker.git.pre_push import update_line
 from mesh.worker.git.process import NETWORK_S_MAX, Result, valid_unicode
+from mesh.worker.git.push_rate import PushRate
+from mesh.worker.git.pusher import OPTIONS, Pusher
 from mesh.worker.git.remote import CredentialsRefused, Offline, ScopeMissing
 from mesh.worker.git.repository import Repository
 from mesh.worker.machine import MachineTrouble
@@ -26,6 +30,8 @@ RETRY_FACTOR: Final = 2
 LOGIN_FACTOR: Final = 20
 #: Time limit for uploading Git LFS files. The next try skips those that have arrived.
 LFS_S_MAX: Final = 600.0
+#: A fetch lets git see whether the clone needs packing at most this often.
+MAINTENANCE_S: Final = 600.0
 
 
 @define
@@ -40,8 +46,19 @@ class ServerLink:
     via: str
     #: Variables that only the commands which reach the server get.
     secrets: Mapping[str, str] = field(factory=dict, repr=False, kw_only=True)
+    rate: PushRate = field(
+        default=Factory(lambda self: PushRate(self.repository, self.via), takes_self=True),
+        kw_only=True,
+    )
+    pusher: Pusher = field(
+        init=False, default=Factory(Pusher, takes_self=True), repr=False, eq=False
+    )
     _retry_at_s: float = 0.0
     _failure: Unavailable | None = None
+    #: How many fetches have begun, and the number of the last that has succeeded, by its prefixes.
+    _fetches: int = 0
+    _fetched: dict[tuple[str, ...], int] = field(factory=dict)
+    _maintain_at_s: float = -math.inf
 
     def tracking(self, branch: str) -> str:
         return f"refs/remotes/{self.via}/{branch}"
@@ -51,14 +68,26 @@ class ServerLink:
         return self.repository.resolve(self.tracking(branch))
 
     def fetch(self, *prefixes: str) -> None:
-        """Fetch the branches whose names start with one of *prefixes*; there may be none."""
+        """
+        Fetch the branches whose names start with one of *prefixes*; there may be none.
+
+        Threads share a fetch that has begun after they all asked.
+        """
         patterns = [f"+refs/heads/{name}*:{self.tracking(name)}*" for name in prefixes]
-        options = ("--quiet", "--prune", "--no-tags", "--no-write-fetch-head")
-        arguments = ("fetch", *options, "--no-recurse-submodules", self.via, *patterns)
-        written = [glob.escape(self.tracking(name)) for name in prefixes]
+        options = ["--quiet", "--prune", "--no-tags", "--no-write-fetch-head"]
+        written, too_early = [glob.escape(self.tracking(name)) for name in prefixes], self._fetches
         with self.repository.lock("remote"):
-            fetched = leftovers.fetching(self.repository, lambda: self._try(arguments), *written)
-        self.require(fetched)
+            if self._fetched.get(prefixes, 0) > too_early:
+                return
+            self._fetches += 1
+            if (now_s := self.repository.clock.now()) < self._maintain_at_s:
+                options.append("--no-auto-gc")
+            else:
+                self._maintain_at_s = now_s + MAINTENANCE_S
+            arguments = ("fetch", *options, "--no-recurse-submodules", self.via, *patterns)
+            run = partial(self.run_locked, arguments)
+            self.require(leftovers.fetching(self.repository, run, *written))
+            self._fetched[prefixes] = self._fetches
 
     def fetch_pull(self, number: int) -> None:
         """Fetch the head of a pull request, which a forge keeps after its branch is deleted."""
@@ -77,13 +106,17 @@ class ServerLink:
     def has_branch(self, name: str) -> bool:
         return bool(self.require(self._run("ls-remote", self.via, f"refs/heads/{name}")).output)
 
-    def push(self, *arguments: str) -> Result:
-        """Push without hooks. *arguments* are options and refspecs."""
-        options = ("--porcelain", "--no-verify", "--no-follow-tags", "--no-recurse-submodules")
-        return self._run("push", *options, self.via, *arguments)
+    def log_in_for_pushes(self, commit: str) -> None:
+        """Make a dry run of a push, which sends nothing."""
+        refspec = f"{commit}:refs/heads/mesh/preflight"
+        self.require(self._run("push", *OPTIONS, "--dry-run", "--force", self.via, refspec))
 
     def upload(self, commit: str, branch: str, *options: str) -> Result:
-        """Move *branch* to *commit*, after uploading its Git LFS files as the usual hook would."""
+        """Move *branch* to *commit*, after uploading its Git LFS files."""
+        return self.upload_lfs(commit, branch) or self.pusher.move(commit, branch, *options)
+
+    def upload_lfs(self, commit: str, branch: str) -> Result | None:
+        """Upload the Git LFS files of a push, as the usual hook would; return any failure."""
         repository = self.repository
         if shutil.which("git-lfs") and (
             (repository.common / "lfs" / "objects").exists() or repository.setting("lfs.storage")
@@ -93,11 +126,7 @@ class ServerLink:
             result = self._run("lfs", "pre-push", self.via, url, stdin=line, timeout_s=LFS_S_MAX)
             if result.code:
                 return self._with_file_names(result, commit)
-        result = self.push(*options, f"{commit}:refs/heads/{branch}")
-        if result.code == 0:
-            # Git does this only for the branches that the clone is set to fetch.
-            repository.git.run("update-ref", self.tracking(branch), commit)
-        return result
+        return None
 
     def _with_file_names(self, result: Result, commit: str) -> Result:
         """Make Git LFS's error fit for an agent: name files instead of hashes, and drop advice."""
@@ -142,21 +171,27 @@ class ServerLink:
     def _run(self, *arguments: str, stdin: str = "", timeout_s: float = NETWORK_S_MAX) -> Result:
         # Concurrent commands in one clone would fail on each other's remote-tracking references.
         with self.repository.lock("remote"):
-            return self._try(arguments, stdin, timeout_s)
+            return self.run_locked(arguments, stdin, timeout_s)
 
-    def _try(
+    def require_rested(self) -> None:
+        """Raise the last failure again, while the server is left alone because of it."""
+        failure = self._failure
+        if failure is not None and self.repository.clock.now() < self._retry_at_s:
+            raise type(failure)(failure.message, hint=failure.hint)
+
+    def run_locked(
         self, arguments: Sequence[str], stdin: str = "", timeout_s: float = NETWORK_S_MAX
     ) -> Result:
-        began_s, failure = self.repository.clock.now(), self._failure
-        if failure is not None and began_s < self._retry_at_s:
-            raise type(failure)(failure.message, hint=failure.hint)
-        git = self.repository.git.using(**self.secrets)
+        """Run a command that reaches the server. The caller holds the clone's lock `remote`."""
+        self.require_rested()
+        began_s, git = self.repository.clock.now(), self.repository.git.using(**self.secrets)
         try:
             result = git.run(*arguments, stdin=stdin, timeout_s=timeout_s)
         except MachineTrouble:
             raise
         except Unavailable as error:
             result = Result(128, "", error.message)
-        if result.code == 128 and not (failures.is_refusal(result) or result.shows_damage):
+        has_answered = failures.is_refusal(result) or failures.lacks_atomic(result)
+        if result.code == 128 and not (has_answered or result.shows_damage):
             self.require(result, self.repository.clock.now() - began_s)
         return result

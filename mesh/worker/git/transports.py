@@ -6,6 +6,7 @@ from contextlib import suppress
 
 from mesh.worker.git.bundles import BundleRemote
 from mesh.worker.git.pre_push import PrePush
+from mesh.worker.git.push_rate import PushRate
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH, NoLander, Remote, TargetVanished
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server import ServerRemote
@@ -14,13 +15,20 @@ from mesh.worker.shell import Shell
 
 
 def open_remote(
-    repository: Repository, via: str, branch: str, shell: Shell, setup: str | None = None
+    repository: Repository,
+    via: str,
+    branch: str,
+    shell: Shell,
+    setup: str | None = None,
+    *,
+    push_rate: int | None = None,
 ) -> Remote:
     """*shell* runs the pre-push hook, and *setup* prepares a worktree for it."""
     hook = PrePush(repository, via, shell, setup)
     if via == VIA_MESH:
         return BundleRemote(repository, branch, hook)
-    return ServerRemote(repository, via, branch, hook)
+    rate = PushRate(repository, via, push_rate, shell.stopping)
+    return ServerRemote(repository, via, branch, hook, rate)
 
 
 def fetch_delivery(repository: Repository, client: Client, task: str, commit: str) -> bool:

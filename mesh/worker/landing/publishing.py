@@ -5,12 +5,14 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from attrs import define, field
+from attrs import Factory, define, field
 
 from mesh.core.branches import ID_CHARACTERS
 from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.git.publishing import UNPUBLISHED
+from mesh.worker.git.push_rate import RateReached
+from mesh.worker.git.reference_listing import ReferenceListing
 from mesh.worker.git.remote import ChangeRefused, Remote, TargetVanished
 from mesh.worker.landing import waits
 from mesh.worker.obstacles import as_mesh_error
@@ -23,6 +25,8 @@ RETRY_S_MAX: Final = 300.0
 #: The stages in which a task has a delivery, and those in which nobody needs its commits.
 _DELIVERED: Final = ("review", "landing")
 _ENDED: Final = ("done", "cancelled")
+#: Stands for the stage `landing` while a lander has its turn at the task.
+_CLAIMED: Final = "claimed"
 
 
 @define
@@ -35,33 +39,55 @@ class Publisher:
 
     remote: Remote
     _retries: dict[str, Backoff] = field(factory=dict)
+    _pending: ReferenceListing = field(
+        init=False,
+        default=Factory(
+            lambda self: ReferenceListing(
+                self.remote.repository, f"{UNPUBLISHED}/{self.remote.via}/"
+            ),
+            takes_self=True,
+        ),
+    )
+    #: What has happened in the current step.
+    _has_fetched: bool = field(init=False, default=False)
+    _has_waited: bool = field(init=False, default=False)
 
     def step(self, client: Client) -> None:
-        repository, folder = self.remote.repository, f"{UNPUBLISHED}/{self.remote.via}/"
-        pending = repository.references(folder)
+        """Publish what is due. A step waits for the rate only once, since landings wait for it."""
+        repository, pending = self.remote.repository, self._pending.read()
         self._retries = {
             commit: self._retries.get(commit, Backoff()) for commit in pending.values()
         }
+        self._has_fetched = self._has_waited = False
         for reference, commit in pending.items():
-            branch = reference.removeprefix(folder)
+            branch = reference.removeprefix(self._pending.folder)
             task = branch.removeprefix("mesh/")[:ID_CHARACTERS]
-            if self._retries[commit].is_due(client.clock.now()):
+            if not self._has_waited and self._retries[commit].is_due(client.clock.now()):
                 with suppress(MeshError), repository.lock(task, wait=False):
                     if self._settle(client, task, branch, commit):
                         repository.git("update-ref", "-d", reference, commit)
 
     def _settle(self, client: Client, task: str, branch: str, commit: str) -> bool:
         """Try to publish *commit*, or else say why not; return whether nothing is left to do."""
-        stage, retry = client.call("show", {"node": task})["stage"], self._retries[commit]
+        stage, retry = _stage(client, task), self._retries[commit]
         if stage in _ENDED:
             return True
         if stage == "running":
             return False  # The delivery is on its way, or a later attempt will replace the commit.
+        if stage == _CLAIMED:
+            return False  # That lander has the commit, and would not delete a branch that is late.
         try:
             # While the server is unreachable, this spares running the pre-push hook.
             with suppress(TargetVanished):
-                self.remote.fetch(client)
-            self.remote.publish(client, task, branch, commit)
+                if not self._has_fetched:
+                    self.remote.fetch(client)
+            self._has_fetched = True
+            with waits.for_push(self.remote.rate, client, task) as self._has_waited:
+                if self._has_waited and _stage(client, task) != stage:
+                    return False
+                self.remote.publish(client, task, branch, commit)
+        except RateReached:
+            return False
         except (MeshError, OSError) as caught:
             error = as_mesh_error(caught)
             limit_s = OFFLINE_RETRY_S_MAX if error.retryable else RETRY_S_MAX
@@ -82,3 +108,9 @@ class Publisher:
             return True
         waits.report(client, task, error)
         return False
+
+
+def _stage(client: Client, task: str) -> str:
+    shown = client.call("show", {"node": task})
+    is_claimed = shown["claim"] is not None and shown["claim"]["lease"] == "held"
+    return _CLAIMED if is_claimed and shown["stage"] == "landing" else str(shown["stage"])

@@ -49,6 +49,7 @@ class Push:
                 onto=candidate.tip,
                 worktree=self._worktree,
                 task=self.delivery["id"],
+                delivered=self.delivery["commit"],
             ):
                 return Raced()
         except ChangeRefused as error:

@@ -59,6 +59,7 @@ class GitSettings:
     via: str | None = None
     setup: str | None = None
     check_jobs: int = 1
+    push_rate: int | None = None
     squash: bool = False
     stack: bool = False
     repair: bool = True
@@ -123,7 +124,9 @@ class GitSettings:
                 f"{branch!r:.80} is not a valid branch name",
                 hint="use a git branch name, such as main",
             )
-        remote = open_remote(repository, via, branch, shell, self.setup_in(repository))
+        remote = open_remote(
+            repository, via, branch, shell, self.setup_in(repository), push_rate=self.push_rate
+        )
         check, setup = self.check or None, self.setup_in(repository)
         open_merger = mergers(repository, shell, check, setup)
         # In a shallow clone, a lander could miss that a task has already landed.

@@ -139,7 +139,8 @@ class TurnRunner:
             case steps.Await(until_s):
                 return self._await(until_s)
             case steps.Push(is_flaky):
-                return self._push(is_flaky=is_flaky)
+                with waits.for_push(self._remote.rate, self._client, self.delivery["id"]):
+                    return self._push(is_flaky=is_flaky)
             case steps.Return():
                 return self._return(action)
             case steps.TargetJudged(_, is_fresh):

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any
 
 from mesh.core.errors import MeshError
 from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.push_rate import PushRate
 from mesh.worker.protocols import Client
 from mesh.worker.shell import mask
 
@@ -29,6 +32,17 @@ def report(client: Client, task: str, error: MeshError | None) -> None:
     # The task may have moved on, and otherwise the next try reports again.
     with suppress(MeshError):
         client.call("landing_wait", {"node": task, **wait})
+
+
+@contextmanager
+def for_push(rate: PushRate, client: Client, task: str) -> Iterator[bool]:
+    """
+    Wait until the *rate* allows a push for *task*, with that as its wait; yield whether it had to.
+
+    The wait can be long, so decide only afterwards whether the push is still wanted.
+    """
+    with rate.explained(partial(report, client, task)), rate.reserved() as has_waited:
+        yield has_waited
 
 
 def line(subject: str, error: MeshError) -> str:

@@ -235,6 +235,12 @@ _MACHINE: Final = (
         default=1, bounds=(1, WINDOW_MAX),
     ),
     Setting(
+        "push-rate", Kind.INTEGER, Change.NEVER, Group.MACHINE,
+        "Push to the git server at most this many times a minute from this clone; 0 for no limit. "
+        "Default: 6 for github.com, otherwise 0.",
+        bounds=(0, None), metavar="PUSHES",
+    ),
+    Setting(
         "keep-awake", Kind.FLAG, Change.NEVER, Group.MACHINE,
         "Keep this machine from going to sleep while there is work.",
         default=True,
