@@ -176,6 +176,9 @@ class Judge:
         codes = {task: it["wait"]["code"] for task, it in self.shown.items() if it["wait"]}
         done = {it["title"] for it in self.shown.values() if it["stage"] == "done"}
         is_busy = "checking" in codes.values() or any(it.busy for it in night.machines)
+        # A lander that waits for the push rate is not free.
+        is_busy |= night.push_rates.is_reached
+        yield from night.push_rates.suspicions(codes)
         if night.forge and not night.faults_left:
             yield from night.forge.suspicions(self.shown)
         for task, code in codes.items():

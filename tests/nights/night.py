@@ -35,6 +35,7 @@ from tests.nights.other_checks import OtherChecks
 from tests.nights.people import People
 from tests.nights.programs import Agent
 from tests.nights.project import Project
+from tests.nights.push_rates import PushRates
 from tests.nights.reports import Reports
 from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
@@ -108,6 +109,7 @@ class Night:
         self.reviews = Reviews(self)
         self.project = Project(self)
         self.other_checks = OtherChecks(self)
+        self.push_rates = PushRates(self)
         self.models = Models(self)
         self.reverts = Reverts(self)
         self.corrections = Corrections(self)
@@ -125,6 +127,7 @@ class Night:
         with patch.dict(os.environ, environment, clear=True), Seams(self).installed():
             self._furnish()
             self.project.furnish()
+            self.push_rates.furnish()
             try:
                 trio.run(self._main, clock=self._time)
             finally:
@@ -209,7 +212,7 @@ class Night:
 
     async def _keep_running(self, machine, arguments):
         """Start a command, and again whenever it has ended, as a service manager would."""
-        arguments = self.stacks.command(self.project.bare(arguments))
+        arguments = self.push_rates.command(self.stacks.command(self.project.bare(arguments)))
         while True:
             while machine.ills["down"] or machine.host.calls is None:  # noqa: ASYNC110
                 await trio.sleep(1)

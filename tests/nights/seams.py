@@ -182,6 +182,8 @@ class Seams:
         # The key is scripted too: a signature would change nothing but the commit's id.
         result = self._real_git(git, [a for a in argv if a != "-S"], variables, stdin, timeout_s)
         machine.answers.clear()
+        if is_network and name == "push":
+            night.push_rates.note(machine, argv, result)
         night.step(f"git {name}")
         if (
             is_network

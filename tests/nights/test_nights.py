@@ -138,3 +138,12 @@ def test_a_revert_that_changes_nothing_is_noticed(tmp_path, monkeypatch):
     night.reverts.is_drawn = night.reverts.is_open = True
     with pytest.raises(Violation, match=r"^a revert"):
         night.run()
+
+
+@pytest.mark.full
+def test_a_worker_that_exceeds_its_push_rate_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.git.push_rate.WINDOW_S", 5.0)
+    night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    night.push_rates.rate = 1
+    with pytest.raises(Violation, match="no minute has more pushes than the rate"):
+        night.run()
