@@ -28,6 +28,10 @@ _PASSING: Final = re.compile(
     r"|internal api (is )?unreachable",
     re.IGNORECASE,
 )
+#: A server that slows its clients down. GitHub does so with the status 403, as for a bad login.
+_THROTTLED: Final = re.compile(
+    r"rate limit exceeded|secondary rate limit|abuse detection|too many requests", re.IGNORECASE
+)
 #: GitHub, to a token or an app that may not change `.github/workflows`.
 _SCOPE: Final = re.compile(r"refusing to allow .* to create or update workflow")
 _CHARACTERS_MAX: Final = 1_500
@@ -35,7 +39,9 @@ _CHARACTERS_MAX: Final = 1_500
 
 def is_about_credentials(result: Result) -> bool:
     """Whether the server refused the login. A server that rejects a branch has accepted it."""
-    return "rejected]" not in result.output and _CREDENTIALS.search(result.errors) is not None
+    if "rejected]" in result.output or _THROTTLED.search(result.errors):
+        return False
+    return _CREDENTIALS.search(result.errors) is not None
 
 
 def is_refusal(result: Result) -> bool:

@@ -180,6 +180,8 @@ def test_a_failed_publish_is_the_tasks_wait_until_it_succeeds(
         ("", "fatal: unable to access 'https://host/': Could not resolve host: host", "offline"),
         ("", "fatal: unable to access: CONNECT tunnel failed, response 403", "offline"),
         ("", "fatal: unable to access: The requested URL returned error: 503", "offline"),
+        ("", "fatal: unable to access: The requested URL returned error: 429", "offline"),
+        ("", "remote: You have exceeded a secondary rate limit.\nreturned error: 403", "offline"),
         ("!\ta:b\t[remote rejected] (Internal Server Error)", "", "offline"),
         ("!\ta:b\t[remote rejected] (hook declined)", "remote: access denied to x", "refusal"),
         ("", "error: RPC failed; HTTP 413 curl 22", "refusal"),
