@@ -7,14 +7,23 @@ import pytest
 from tests.bench.capacity import report
 from tests.bench.capacity.homes import aged_home
 from tests.bench.capacity.nodes import CURRENT
-from tests.bench.capacity.trial import Plan, next_machines, run_trial
+from tests.bench.capacity.trial import Plan, next_hold, next_machines, run_trial
 from tests.bench.capacity.workload import Result, Trial
 
+_WORK = {
+    "aged_tasks": 9,
+    "entries_per_task": 2,
+    "replayed": (1, 1),
+    "local": (1, 1),
+    "copies": 1,
+    "catch_up_s": 1,
+}
 
-def _step(machines, *, limit):
+
+def _step(machines, *, limit, is_held=False):
     lag_s = 0.9 if machines <= limit else 1.1
     figures = {"entries_per_s": 9, "cpu": 0.5, "generator_cpu": 0.1, "memory_bytes": 2**20}
-    return Result(machines=machines, lag_s=lag_s, delay_s=0.01, **figures)
+    return Result(machines=machines, lag_s=lag_s, delay_s=0.01, is_held=is_held, **figures)
 
 
 @pytest.mark.slow
@@ -29,25 +38,28 @@ def test_replayed_landings_complete_their_tasks_in_the_home_and_on_the_running_n
 
 
 @pytest.mark.parametrize("limit", [0, 1, 3, 4, 40, 399, 500])
-def test_the_search_ends_near_the_limit(limit):
+@pytest.mark.parametrize("near", [4, 60])
+def test_the_search_ends_near_the_limit(limit, near):
     steps = []
-    while (machines := next_machines(steps, 399)) is not None:
+    while (machines := next_machines(steps, near, 399)) is not None:
         steps.append(_step(machines, limit=limit))
-        assert len(steps) < 12
+        assert len(steps) < 14
     served = max((step.agents for step in steps if step.keeps_up), default=0)
-    assert served <= 100 * min(limit, 399) <= 1.15 * served
+    assert served <= 100 * min(limit, 399) <= 1.1 * served
+
+
+@pytest.mark.parametrize(("limit", "tried"), [(100, [100]), (95, [100, 90]), (80, [100, 90, 74])])
+def test_only_a_size_that_was_held_counts_as_served(limit, tried):
+    steps = [_step(machines, limit=100) for machines in (74, 100, 110)]
+    while machines := next_hold(steps):
+        steps.append(_step(machines, limit=limit, is_held=True))
+    assert [step.machines for step in steps[3:]] == tried
+    assert f"| a | {100 * tried[-1]:,} |" in report.tables({"a": Trial(steps=steps, **_WORK)})
 
 
 def test_the_report_names_the_last_step_within_the_limit():
-    work = {
-        "aged_tasks": 9,
-        "entries_per_task": 2,
-        "replayed": (1, 1),
-        "local": (1, 1),
-        "copies": 1,
-    }
     results = {
-        name: Trial(steps=[_step(machines, limit=limit) for machines in (1, 10, 20)], **work)
+        name: Trial(steps=[_step(machines, limit=limit) for machines in (1, 10, 20)], **_WORK)
         for name, limit in (("a & b", 10), ("slow", 0))
     }
     assert "| a & b | 1,000 | 2,000 |" in report.tables(results)

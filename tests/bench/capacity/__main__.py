@@ -4,20 +4,25 @@ Measure how many agents a mesh carries, with the traffic of real `mesh work` on 
 For each version and mode, a worker's entries are recorded and then replayed with fresh ids: first
 into a home, as its history, and then to the running node, as the work of N other machines. Each has
 100 agents that finish a task a minute, and the node runs 20 with real workers. N grows until
-replication lag or the delay of local calls reaches one second (99th percentile).
+replication lag or the delay of local calls reaches one second (99th percentile). The greatest N
+is then held for two minutes, and lowered until the node keeps up for that long.
 
-Building each home takes up to 20 minutes, and each trial about four.
+Tasks are tiny in the modes `plain` and `land`. In `kilobyte`, which uses no git, each has a
+description and a result of that size.
+
+Building a home takes up to 20 minutes, and each trial about five.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import sys
 import tempfile
 from collections.abc import Sequence
 from functools import partial
-from itertools import product
+from itertools import cycle, product
 from pathlib import Path
 
 from tests.bench.capacity import report
@@ -36,20 +41,25 @@ def main(arguments: Sequence[str]) -> None:
     )
     add = parser.add_argument
     add("--versions", nargs="+", choices=(CURRENT, *COMMITS), default=(CURRENT, LATEST))
-    add("--modes", nargs="+", choices=MODES, default=tuple(MODES))
+    add("--modes", nargs="+", choices=MODES, default=("kilobyte", "plain"))
     add("--tasks", type=int, default=100_000, help="finished tasks in each home")
     add("--keep", type=Path, metavar="FOLDER", help="keep recordings and homes, and reuse them")
     add("--machines", nargs="+", type=int, default=(), metavar="N", help="run only these N")
     add("--seconds", type=float, default=15.0, help="measured time of each step")
+    add("--near", nargs="+", type=int, default=[4], metavar="N", help="first N of each search")
+    add("--search", type=float, default=math.inf, metavar="SECONDS", help="limit of each search")
+    add("--hold", type=float, default=120.0, metavar="SECONDS", help="time of the last step")
     add("--plot", type=Path, metavar="FILE", help="write an SVG plot")
     options, results, load = parser.parse_args(arguments), {}, os.getloadavg()[0]
-    for mode, version in product(options.modes, options.versions):
+    for (mode, version), near in zip(product(options.modes, options.versions), cycle(options.near)):
         name = f"{'This version' if version == CURRENT else version}, {mode}"
         on_step = partial(print, f"{name}:", file=sys.stderr)
         with tempfile.TemporaryDirectory(prefix="bench-") as folder:
             aged = aged_home(options.keep or Path(folder), version, mode, options.tasks)
-            plan = Plan(options.seconds, options.machines, on_step=on_step)
+            times = {"hold_s": options.hold, "search_s": options.search}
+            plan = Plan(options.seconds, options.machines, near=near, on_step=on_step, **times)
             results[name] = run_trial(aged, Path(folder), plan)
+        print(report.tables({name: results[name]}), file=sys.stderr)
     print(f"{machine()}. Load average before the run: {load:.1f}.\n\n{report.tables(results)}")
     if options.plot:
         options.plot.write_text(report.svg(results))

@@ -12,10 +12,10 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from mesh.storage import Home
-from tests.bench.capacity.workload import LOG_BYTES, RESULT_BYTES, TITLE_BYTES, text
+from tests.bench.capacity.workload import KILOBYTE, LOG_BYTES, RESULT_BYTES, TITLE_BYTES, text
 from tests.bench.measure import cpu_s
 from tests.cli.machine import LOOPBACK_ONLY, ROOT
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, make_origin
@@ -28,16 +28,31 @@ _IDLE_SHARE: Final = 0.05
 #: Longer than a node without claims gathers logs and confirmations before it writes them.
 _QUIET_S: Final = 7
 #: A task's command. Its title starts with the seconds that it takes, and all output is unique.
-_PLAIN: Final = f"""
+_LOGGING: Final = f"""
 seconds=${{MESH_TASK_TITLE%% *}}; [ "$seconds" = 0 ] || sleep "$seconds"
 echo "$MESH_TASK_ID {text(LOG_BYTES)}" >&2
-echo "$MESH_TASK_ID {text(RESULT_BYTES - 27)}"
+"""
+_PLAIN: Final = f'{_LOGGING}echo "$MESH_TASK_ID {text(RESULT_BYTES - 27)}"\n'
+#: Each result is another part of a long text, since equal ones would compress too well.
+_WORDY: Final = f"""{_LOGGING}
+start=$(( $(echo "$MESH_TASK_ID" | cksum | cut -d ' ' -f 1) % {60 * KILOBYTE} + 1 ))
+echo "$MESH_TASK_ID $(echo '{text(61 * KILOBYTE)}' | cut -c "$start-$((start + {KILOBYTE - 28}))")"
 """
 _EDIT: Final = f'echo "$MESH_TASK_ID {text(1_000)}" > "$MESH_TASK_ID.txt"'
-#: The options of `mesh work` and the command, for each mode.
+
+
+class Mode(NamedTuple):
+    """A kind of task: the options of `mesh work`, the command, and the size of the description."""
+
+    options: tuple[str, ...]
+    script: str
+    description_bytes: int = 0
+
+
 MODES: Final = {
-    "plain": ((), _PLAIN),
-    "land": (("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
+    "plain": Mode((), _PLAIN),
+    "kilobyte": Mode((), _WORDY, KILOBYTE),
+    "land": Mode(("--land", "main", "--check", "git rev-parse HEAD"), _EDIT + _PLAIN),
 }
 
 
@@ -174,13 +189,14 @@ class Project:
     def add(self, seconds: float) -> None:
         """Create a task whose command takes this long."""
         title = f"{seconds:g} {text(TITLE_BYTES)}"[:TITLE_BYTES]
-        self.tasks.append(
-            self._node.ask("create", title=title, under=self.id, answer="short")["id"]
-        )
+        size = MODES[self._mode].description_bytes
+        more = {"description": text(size)} if size else {}
+        created = self._node.ask("create", title=title, under=self.id, answer="short", **more)
+        self.tasks.append(created["id"])
 
     @contextmanager
     def worker(self, jobs: int) -> Iterator[subprocess.Popen[bytes]]:
-        options, script = MODES[self._mode]
+        options, script, _ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
         words += ("--no-keep-awake",) if self._node.version == CURRENT else ()

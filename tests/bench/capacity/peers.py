@@ -167,10 +167,13 @@ class Peers:
             while len(self.due_s) > most:  # noqa: ASYNC110 - nothing is measured meanwhile
                 await trio.sleep(0.05)
 
+    def rate(self, machines: int) -> float:
+        """Return the entries a second of this many machines."""
+        return machines * AGENTS / TASK_S * self._script.recording.entries_per_task
+
     async def play(self, machines: int) -> None:
         """Send the entries of this many machines at random times, until cancelled."""
-        rate = machines * AGENTS / TASK_S * self._script.recording.entries_per_task
-        due_s = trio.current_time()
+        rate, due_s = self.rate(machines), trio.current_time()
         while machines:
             due_s += self._random.expovariate(rate)
             await trio.sleep_until(due_s)

@@ -29,8 +29,9 @@ def _markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def _capacity(runs: Sequence[Result]) -> tuple[str, str]:
-    """Return the most agents that were served in time, and the fewest that were not."""
-    served = [f"{run.agents:,}" for run in runs if run.keeps_up]
+    """Return the most agents that were served in time, in a hold if any, and the fewest not."""
+    held = [run for run in runs if run.is_held]
+    served = [f"{run.agents:,}" for run in held or runs if run.keeps_up]
     failed = [f"{run.agents:,}" for run in runs if not run.keeps_up]
     return served[-1] if served else "none", failed[0] if failed else "not reached"
 
@@ -45,13 +46,14 @@ def tables(results: Results) -> str:
             f"{trial.entries_per_task:.1f}",
             *(f"{done:,} of {due:,}" for done, due in (trial.replayed, trial.local)),
             f"{trial.copies:,}",
+            _figure(trial.catch_up_s, unit=" s"),
         )
         for name, trial in results.items()
     ]
     details = [
         (
             name,
-            f"{step.agents:,}",
+            f"{step.agents:,}{', held' * step.is_held}",
             _figure(step.entries_per_s),
             *(_figure(s, 1e3, " ms") for s in (step.lag_s, step.delay_s)),
             *(_figure(share, 100, "%") for share in (step.cpu, step.generator_cpu)),
@@ -63,6 +65,7 @@ def tables(results: Results) -> str:
     top = (
         *("", "Agents served", "Overloaded at", "Finished tasks before", "Entries per task"),
         *("Replayed tasks completed", "Local tasks completed", "Files copied"),
+        "Index caught up after",
     )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),

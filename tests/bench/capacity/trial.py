@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
 from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.homes import AgedHome
@@ -31,7 +31,9 @@ _BUSY: Final = 0.75
 _HOPELESS_S: Final = 3 * LAG_S_MAX
 #: The search ends when the fewest agents that overload the node are at most this many times the
 #: most that it serves.
-_PRECISION: Final = 1.15
+_PRECISION: Final = 1.1
+#: The factor between the first two sizes. It is squared with each further step in one direction.
+_STRIDE: Final = 1.2
 
 
 @define
@@ -83,19 +85,29 @@ class _LocalAgents:
         self.delays_s.clear()
 
 
-def next_machines(steps: Sequence[Result], most: int) -> int | None:
-    """Return the size to try next: grow until the node is overloaded, and then bisect."""
-    served = max((step for step in steps if step.keeps_up), key=_size, default=None)
-    failed = min((step for step in steps if not step.keeps_up), key=_size, default=None)
+def next_machines(steps: Sequence[Result], near: int, most: int) -> int | None:
+    """Return the size to try next: move away from *near* to enclose the limit, and then bisect."""
+    served = max((step.machines for step in steps if step.keeps_up), default=None)
+    failed = min((step.machines for step in steps if not step.keeps_up), default=None)
+    if served is None and failed is None:
+        return min(near, most)
+    stride = min(2, _STRIDE ** (2 ** (len(steps) - 1)))
     if served is None:
-        return 4 if failed is None else failed.machines // 2 or None
+        return int(failed / stride) or None
     if failed is None:
-        machines = min((4 if served.cpu < 0.5 else 2) * served.machines, most)
-    elif failed.agents > _PRECISION * served.agents:
-        machines = (served.machines + failed.machines) // 2
+        machines = min(math.ceil(stride * served), most)
+    elif failed > _PRECISION * served:
+        machines = (served + failed) // 2
     else:
         return None
-    return machines if machines > served.machines else None
+    return machines if machines > served else None
+
+
+def next_hold(steps: Sequence[Result]) -> int | None:
+    """Return the size to hold: the greatest that was served, and less after each failed hold."""
+    if not (held := [step for step in steps if step.is_held]):
+        return max((step.machines for step in steps if step.keeps_up), default=None)
+    return None if held[-1].keeps_up else int(held[-1].machines / _PRECISION ** len(held)) or None
 
 
 def _size(step: Result) -> int:
@@ -112,6 +124,16 @@ async def _step(
     def clocks() -> tuple[float, ...]:
         return trio.current_time(), cpu_s(pid), time.process_time(), peers.written
 
+    def is_lost() -> bool:
+        """Whether the node is far behind, or no remainder of the step can make up for the past."""
+        late = sum(lag_s >= LAG_S_MAX for lag_s in peers.lags_s)
+        slow = sum(delay_s >= LAG_S_MAX for delay_s in local.delays_s)
+        return (
+            min(peers.due_s.values(), default=math.inf) < trio.current_time() - _HOPELESS_S
+            or late > 0.02 * seconds * peers.rate(machines)
+            or slow > 0.02 * seconds * local.jobs / TASK_S
+        )
+
     await peers.grow(machines)
     # A collection would pause the generator.
     gc.collect()
@@ -124,7 +146,7 @@ async def _step(
             nursery.start_soon(peers.play, machines)
             while True:
                 await trio.sleep(0.5)
-                if min(peers.due_s.values(), default=math.inf) < trio.current_time() - _HOPELESS_S:
+                if is_lost():
                     nursery.cancel_scope.cancel()
     took_s, node_s, own_s, entries = (b - a for a, b in zip(before, clocks(), strict=True))
     await peers.drain()
@@ -141,11 +163,23 @@ async def _step(
 
 @define
 class Plan:
-    """How a trial runs: the time of each step, its sizes (or else a search), and the local jobs."""
+    """
+    How a trial runs.
+
+    Attributes:
+        seconds: The time of each step.
+        machines: The sizes of the steps. Without any, a search starts at *near*.
+        jobs: The node's own agents.
+        hold_s: For how long the greatest size that was served is run again; 0 for not at all.
+        search_s: No step of a search begins after this time, once a size has been served.
+    """
 
     seconds: float
     machines: Sequence[int] = ()
     jobs: int = LOCAL_AGENTS
+    near: int = 4
+    hold_s: float = 0.0
+    search_s: float = math.inf
     on_step: Callable[[Result], object] = lambda _: None
 
 
@@ -159,12 +193,20 @@ async def _steps(
         nursery.start_soon(local.feed)
         await trio.to_thread.run_sync(wait_until, local.have_started, "the workers' first tasks")
         await peers.connect((host, int(port)))
-        for machines in plan.machines or iter(lambda: next_machines(steps, peers.most), None):
+        until_s = trio.current_time() + plan.search_s
+        search = iter(lambda: next_machines(steps, plan.near, peers.most), None)
+        for machines in plan.machines or search:
             for _ in range(2):
                 plan.on_step(step := await _step(node.pid, peers, local, machines, plan.seconds))
                 if step.keeps_up or step.cpu > _BUSY:
                     break
             steps.append(step)
+            if trio.current_time() > until_s and any(step.keeps_up for step in steps):
+                break
+        while plan.hold_s and (machines := next_hold(steps)):
+            step = await _step(node.pid, peers, local, machines, plan.hold_s)
+            steps.append(evolve(step, is_held=True))
+            plan.on_step(steps[-1])
         nursery.cancel_scope.cancel()
     return sorted(steps, key=_size), peers
 
@@ -176,6 +218,9 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         node.wait_until_idle()
         with _LocalAgents.working(node, aged.mode, plan.jobs) as local:
             steps, peers = trio.run(_steps, node, aged, local, plan)
+            ended_s = time.monotonic()
+        node.ask("search", text="nosuchword")
+        catch_up_s = time.monotonic() - ended_s
         own = sum(node.completed(node=project.id) for project in local.projects)
         replayed = node.completed() - own - aged.tasks
     gc.unfreeze()
@@ -187,4 +232,5 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         replayed=(replayed, round(peers.written / entries_per_task)),
         local=(own, local.created),
         copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
+        catch_up_s=catch_up_s,
     )

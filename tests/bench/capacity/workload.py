@@ -19,6 +19,8 @@ LAG_S_MAX: Final = 1.0
 TITLE_BYTES: Final = 40
 RESULT_BYTES: Final = 200
 LOG_BYTES: Final = 2_000
+#: The description, and also the result, of a task as an agent would write it.
+KILOBYTE: Final = 1_000
 
 _random = Random(SEED)
 _WORDS: Final = [
@@ -37,6 +39,7 @@ class Result:
     One step of a trial, with a number of other machines.
 
     Attributes:
+        is_held: It was to last as long as the plan's hold, not only as a step of the search.
         lag_s: From when an entry was due to be sent until the node had committed and relayed it;
             99th percentile.
         delay_s: From when a local task was due until the node had created it; 99th percentile.
@@ -51,6 +54,7 @@ class Result:
     cpu: float
     generator_cpu: float
     memory_bytes: int
+    is_held: bool = False
 
     @property
     def agents(self) -> int:
@@ -76,6 +80,7 @@ class Trial:
         replayed: The other machines' tasks that it saw completed, and those due by their entries.
         local: Its own workers' completed tasks, and those that they were given meanwhile.
         copies: The other machines' files that it has fetched.
+        catch_up_s: How long a search waited for the index after the last step.
     """
 
     steps: list[Result]
@@ -84,3 +89,4 @@ class Trial:
     replayed: tuple[int, int]
     local: tuple[int, int]
     copies: int
+    catch_up_s: float
