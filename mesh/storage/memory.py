@@ -117,6 +117,7 @@ class MemoryStore:
                 "an in-memory store takes no bootstrap data"
             )
             self._apply(record)
+        self._trim_events()
 
     def _check(self, records: Sequence[Record]) -> None:
         """Check every precondition first, so that applying the records cannot fail halfway."""
@@ -148,7 +149,7 @@ class MemoryStore:
             case DeletePending(slots):
                 self._delete_pending(slots)
             case PutEvents(events):
-                self._put_events(events)
+                self._events.extend(events)
             case PutMeta(key, value):
                 _put_or_delete(self._meta, key, value)
             case PutPeer(node, data):
@@ -165,8 +166,7 @@ class MemoryStore:
         for slot in slots:
             self._pending.pop(slot, None)
 
-    def _put_events(self, events: Sequence[Event]) -> None:
-        self._events.extend(events)
+    def _trim_events(self) -> None:
         if not self._events:
             return
         first = self._events[0].cursor

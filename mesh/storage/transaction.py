@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import chain
 from typing import Final, assert_never
 
 from capability.ids import WorknodeId
@@ -35,9 +36,14 @@ KEYS_MAX: Final = 32_768
 LOOSE_ENTRIES_MIN: Final = 1_024
 #: Bundles made per commit, so that an old home is converted without long pauses.
 BUNDLES_AT_ONCE_MAX: Final = 2
+#: Rows of events are merged only after a commit with fewer events. Longer rows compress well.
+_JOINED_BELOW: Final = 32
+#: Rows per statement. SQLite before 3.32 takes at most 999 values.
+_ROWS_AT_ONCE: Final = 64
 #: The key under which the first unbundled entry is cached among the Worknodes. No Worknode has it.
 _LOOSE: Final = b""
 _KIND: Final = "SELECT seq, length(header) FROM log WHERE n = ?"
+_LAST_KEY: Final = "SELECT coalesce(max(k), 0) FROM worknode"
 _IS_BEHIND: Final = "SELECT 1 FROM meta WHERE key = ?"
 _OLDEST: Final = "SELECT n, id, header, sig, body, seq FROM log WHERE n >= ? ORDER BY n LIMIT ?"
 #: The last row may be a bundle: a transferred log contains only bundles.
@@ -57,7 +63,7 @@ def put_snapshot(connection: sqlite3.Connection, n: int, data: bytes) -> None:
 class Transaction:
     """Writes the records of one commit to the node's database, inside an open transaction."""
 
-    __slots__ = ("_connection", "_entries", "_keys", "_last_cursor", "_last_n", "_touched")
+    __slots__ = ("_connection", "_entries", "_events", "_keys", "_last_n", "_touched")
 
     def __init__(self, connection: sqlite3.Connection, keys: dict[bytes, int]) -> None:
         """
@@ -70,9 +76,9 @@ class Transaction:
             keys.clear()
         self._keys = keys
         self._last_n = self._number(LAST_N)
-        self._last_cursor = self._number(LAST_CURSOR)
-        # The numbers of the entries that touch each Worknode, by its integer key.
-        self._touched: dict[int, list[int]] = {}
+        self._events: list[Event] = []
+        # The numbers of the entries that touch each Worknode.
+        self._touched: dict[WorknodeId, list[int]] = {}
         self._entries: list[tuple[object, ...]] = []
 
     def _number(self, statement: str) -> int:
@@ -88,15 +94,24 @@ class Transaction:
             else:
                 self._write(record)
         self._write_entries()
+        self._write_events()
 
     def _write_entries(self) -> None:
-        self._connection.executemany(
-            "INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", self._entries
-        )
-        rows = [(k, ns[0], pack_numbers(ns)) for k, ns in self._touched.items()]
-        self._connection.executemany("INSERT INTO touch VALUES (?, ?, ?)", rows)
-        if self._entries:
-            self._pack_old()
+        if not self._entries:
+            return
+        self._insert("log", self._entries)
+        keys, touched = self._keys_of(self._touched), self._touched.items()
+        self._insert("touch", [(keys[node], ns[0], pack_numbers(ns)) for node, ns in touched])
+        self._pack_old()
+
+    def _insert(self, table: str, rows: Sequence[tuple[object, ...]]) -> None:
+        # `executemany` gives up the interpreter for each row, and then waits for the event loop.
+        for start in range(0, len(rows), _ROWS_AT_ONCE):
+            some = rows[start : start + _ROWS_AT_ONCE]
+            marks = ",".join([f"({','.join('?' * len(some[0]))})"] * len(some))
+            # The caller rolls back, so SQLite need not keep a journal of the statement.
+            statement = f"INSERT OR FAIL INTO {table} VALUES {marks}"  # noqa: S608
+            self._connection.execute(statement, [*chain.from_iterable(some)])
 
     def _pack_old(self) -> None:
         """Compress the oldest log entries into multi-entry rows (bundles), a few per commit."""
@@ -141,7 +156,7 @@ class Transaction:
                 parameters = [(slot,) for slot in slots]
                 self._connection.executemany("DELETE FROM pending WHERE slot = ?", parameters)
             case PutEvents(events):
-                self._put_events(events)
+                self._events += events
             case PutMeta():
                 self._put_meta(record)
             case PutPeer():
@@ -162,10 +177,8 @@ class Transaction:
             row = (first, b"", 0, last, bundle_checksum(first, data), b"", b"", data)
             execute("INSERT INTO log VALUES (?, ?, ?, ?, ?, ?, ?, ?)", row)
             return
-        rows = [
-            (self._keys.get(node) or self._key(node), n, later_numbers)
-            for node, n, later_numbers in record.rows
-        ]
+        keys = self._keys_of(dict.fromkeys(node for node, _, _ in record.rows))
+        rows = [(keys[node], n, later_numbers) for node, n, later_numbers in record.rows]
         insert = "INSERT OR REPLACE INTO touch VALUES (?, ?, ?)"
         self._connection.executemany(insert, rows)
 
@@ -187,41 +200,34 @@ class Transaction:
         assert record.n == self._last_n + 1, f"entry {record.n} after {self._last_n}"
         self._last_n = record.n
         self._entries.append(entry_row(record.n, record.entry))
-        keys, touched = self._keys, self._touched
         for node in dict.fromkeys(record.touched):
-            key = keys.get(node) or self._key(node)
-            numbers = touched.get(key)
-            if numbers is None:
-                touched[key] = [record.n]
-            else:
-                numbers.append(record.n)
+            self._touched.setdefault(node, []).append(record.n)
 
-    def _key(self, node: WorknodeId) -> int:
-        execute = self._connection.execute
-        row = execute("SELECT k FROM worknode WHERE id = ?", (node,)).fetchone()
-        if row is None:
-            key = execute("INSERT INTO worknode (id) VALUES (?)", (node,)).lastrowid
-        else:
-            key = row[0]
-        assert isinstance(key, int)
-        self._keys[node] = key
-        return key
+    def _keys_of(self, nodes: Iterable[WorknodeId]) -> dict[bytes, int]:
+        """Return the cache of integer keys, with those of the distinct *nodes*, old or new."""
+        keys = self._keys
+        uncached = [node for node in nodes if node not in keys]
+        for start in range(0, len(uncached), _ROWS_AT_ONCE):
+            some = uncached[start : start + _ROWS_AT_ONCE]
+            query = f"SELECT id, k FROM worknode WHERE id IN ({','.join('?' * len(some))})"  # noqa: S608
+            keys.update(self._connection.execute(query, some))
+        if new := [node for node in uncached if node not in keys]:
+            rows = list(enumerate(new, self._number(_LAST_KEY) + 1))
+            self._insert("worknode", rows)
+            keys.update((node, key) for key, node in rows)
+        return keys
 
-    def _put_events(self, events: Sequence[Event]) -> None:
-        if not events:
+    def _write_events(self) -> None:
+        if not (events := self._events):
             return
-        cursors = [event.cursor for event in events]
-        first = self._last_cursor + 1
-        blocks = self._last_cursor // EVENTS_PER_ROW
-        expected = list(range(first, first + len(events)))
-        assert cursors == expected, f"cursors {cursors} after {self._last_cursor}"
-        self._last_cursor = cursors[-1]
+        before, cursors = self._number(LAST_CURSOR), [event.cursor for event in events]
+        last = before + len(events)
+        assert cursors == list(range(before + 1, last + 1)), f"cursors {cursors} after {before}"
         insert = "INSERT INTO events VALUES (?, ?, ?)"
         self._connection.executemany(insert, pack_events(events))
-        if self._last_cursor // EVENTS_PER_ROW > blocks:
-            self._join_events(self._last_cursor // EVENTS_PER_ROW * EVENTS_PER_ROW)
-        first = self._number("SELECT min(first) FROM events")
-        kept_from = events_kept_from(first, self._last_cursor)
+        if len(events) < _JOINED_BELOW and last // EVENTS_PER_ROW > before // EVENTS_PER_ROW:
+            self._join_events(last // EVENTS_PER_ROW * EVENTS_PER_ROW)
+        kept_from = events_kept_from(self._number("SELECT min(first) FROM events"), last)
         if kept_from is not None:
             # Rewrite the row that contains the first kept event, without the earlier ones.
             clause = "FROM events WHERE first < ?"

@@ -14,7 +14,15 @@ from mesh.core.errors import Conflict, StorageError
 from mesh.core.events import Event
 from mesh.core.records import PutEntry, PutEvents, PutMeta, PutSnapshot
 from mesh.storage.sqlite import SqliteStore
-from tests.mesh.storage.conformance import ONE_OF_EACH, StoreContract, an_entry, put, state
+from tests.mesh.storage.conformance import (
+    ONE_OF_EACH,
+    StoreContract,
+    a_node,
+    an_entry,
+    an_event,
+    put,
+    state,
+)
 
 
 @pytest.fixture
@@ -26,6 +34,18 @@ def path(tmp_path: Path) -> Path:
 def store(path: Path) -> Iterator[SqliteStore]:
     with SqliteStore(path) as store:
         yield store
+
+
+def test_a_commit_of_many_entries_takes_no_more_statements_than_one_of_two(store):
+    def statements(first, count):
+        numbers, traced = range(first, first + count), []
+        store._writer.set_trace_callback(traced.append)
+        store.commit([each for n in numbers for each in (put(n, n), PutEvents((an_event(n),)))])
+        return len(traced)
+
+    assert statements(1, 2) == statements(3, 60)
+    assert store.events(0, 99) == [an_event(n) for n in range(1, 63)]
+    assert [store.touching(a_node(n)) for n in range(1, 63)] == [[n] for n in range(1, 63)]
 
 
 @pytest.fixture

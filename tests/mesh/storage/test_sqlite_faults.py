@@ -178,7 +178,8 @@ def test_missing_database_is_not_copied(store: SqliteStore, tmp_path: Path) -> N
 
 
 def test_unreadable_events_are_reported_and_hide_no_others(store: SqliteStore, path: Path) -> None:
-    store.commit([PutEvents((an_event(3),)), PutEvents((an_event(4),))])
+    for cursor in (3, 4):
+        store.commit([PutEvents((an_event(cursor),))])
     store._writer.execute("UPDATE events SET data = x'07' WHERE first = 3")
     with pytest.raises(StorageError) as caught:
         store.events(0, 9)
