@@ -37,6 +37,7 @@ __all__ = [
     "encode",
     "encode_bytes",
     "encode_trusted",
+    "encode_valid",
     "unpack",
 ]
 
@@ -92,6 +93,11 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
     if is_suspect or type(value) not in _SCALARS:
         _check(value, depth_max, ranges=is_suspect)
     return data
+
+
+def encode_valid(value: object) -> bytes:
+    """Like `encode`, in a third of the time, for a small value whose parts were checked before."""
+    return _pack_checked(value)
 
 
 def encode_bytes(*parts: bytes) -> bytes:

@@ -13,7 +13,7 @@ from capability.errors import FormError
 from capability.ids import NodeKey
 from capability.ops import OP_CLAIM, OP_REGISTER, Claim, Op, Register
 from capability.succession import read_voters
-from crdt.classes import frozen
+from crdt.classes import field, frozen
 from crdt.codec import INT_MAX
 from mesh.consensus.group import MeshLog
 from mesh.consensus.holdings import ExclusiveClaim
@@ -55,6 +55,11 @@ class Machines:
     bootstrap_sender: BootstrapSender
     files: FileTransfer
     confirmations: Confirmations
+    _by_type: dict[type, LinkMachine] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        by_type = {cls: machine for machine in reversed(self.all) for cls in machine.message_types}
+        object.__setattr__(self, "_by_type", by_type)
 
     @classmethod
     def of(
@@ -143,14 +148,11 @@ class Machines:
 
     def handles(self, message: object) -> bool:
         """Whether a peer's message is for one of these protocols, such as heartbeats or Raft."""
-        return any(isinstance(message, machine.message_types) for machine in self.all)
+        return type(message) in self._by_type
 
     def handle(self, link: int, message: object, now: Now) -> list[Effect]:
         """Pass a peer's message to the protocol for its type. Raises ProtocolViolation."""
-        machine = next(
-            candidate for candidate in self.all if isinstance(message, candidate.message_types)
-        )
-        return machine.handle(link, message, now)
+        return self._by_type[type(message)].handle(link, message, now)
 
     def tick(self, now: Now) -> list[Effect]:
         """Run each peer protocol's pending work, after a timer expired or the replica changed."""

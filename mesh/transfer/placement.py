@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection
+from functools import lru_cache
 from typing import Final
 
 from capability.ids import NodeKey
@@ -23,6 +24,8 @@ COPIES: Final = 3
 #: the speed below. Both are guesses.
 STEP_S: Final = 10.0
 SLOW_BYTES_PER_S: Final = 1024 * 1024
+#: The files of a pack are ranked by one key, and arrive together.
+_RANKS_CACHED: Final = 16
 
 
 def copy_delay_s(
@@ -44,8 +47,7 @@ def copy_delay_s(
     missing = COPIES - copies
     if missing <= 0:
         return None
-    own_score = _score(digest, own)
-    rank = sum(_score(digest, other) < own_score for other in candidates)
+    rank = _rank(own, digest, frozenset(candidates))
     return max(0, rank - missing + 1) * (STEP_S + size / SLOW_BYTES_PER_S)
 
 
@@ -55,8 +57,13 @@ def is_surplus(own: NodeKey, digest: bytes, holders: Collection[NodeKey]) -> boo
 
     The best-ranked holders never drop theirs, so nodes that decide at the same time leave enough.
     """
+    return _rank(own, digest, frozenset(holders)) >= COPIES
+
+
+@lru_cache(_RANKS_CACHED)
+def _rank(own: NodeKey, digest: bytes, others: frozenset[NodeKey]) -> int:
     own_score = _score(digest, own)
-    return sum(_score(digest, other) < own_score for other in holders) >= COPIES
+    return sum(_score(digest, other) < own_score for other in others)
 
 
 def _score(digest: bytes, node: NodeKey) -> bytes:

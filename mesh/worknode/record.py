@@ -21,7 +21,7 @@ from crdt.cells import (
     dot_entry,
 )
 from crdt.classes import define, field, frozen
-from crdt.codec import INT_MAX, Value, decode_first, decode_trusted, encode, unpack
+from crdt.codec import INT_MAX, Value, decode_first, decode_trusted, encode_valid, unpack
 from crdt.tree import Move
 from mesh.worknode.task_state import COMPLETED, EntryOrder, Step, TaskState
 
@@ -163,8 +163,7 @@ def pack_record(record: Worknode, order: EntryOrder | None = None) -> bytes:
     cells = tuple((*key, *_cell(cell)) for key, cell in record.cells.items())
     moves = tuple((m.key, m.child, m.parent, m.meta) for m in record.moves.values())
     rows = (creates, cells, moves, record.updated, tuple(map(tuple, record.steps)))
-    data = encode(rows, depth_max=_DEPTH_MAX)
-    return bytes((_flags(record, order),)) + data
+    return bytes((_flags(record, order),)) + encode_valid(rows)
 
 
 def _flags(record: Worknode, order: EntryOrder | None) -> int:

@@ -18,13 +18,11 @@ from itertools import compress
 from capability.ids import DOMAIN_STATE, ZERO_ID, WorknodeId, digest
 from crdt.cells import CounterCell, DotCell, RegisterCell
 from crdt.classes import define, field
-from crdt.codec import INT_MAX, Value, encode
+from crdt.codec import INT_MAX, Value, encode, encode_valid
 from mesh.worknode.pages import split_joined
 from mesh.worknode.store import Store, Worknode
 
 _MODULUS = 1 << 256
-#: A field's value nests up to 13 deep, and is itself 5 deep in a leaf.
-_DEPTH_MAX = 24
 
 
 def _cells(store: Store, record: Worknode) -> Value:
@@ -66,7 +64,7 @@ def leaf(store: Store, node: WorknodeId) -> bytes | None:
     place: Value = None if moved is None else (store.tree.parent(node), moved)
     if not creates and not cells and place is None:
         return None
-    return digest(DOMAIN_STATE, encode((node, creates, place, cells), depth_max=_DEPTH_MAX))
+    return digest(DOMAIN_STATE, encode_valid((node, creates, place, cells)))
 
 
 @define
