@@ -143,6 +143,10 @@ class Driver(Generic[E]):
     inbox: Inbox = field(factory=Inbox)
     requests: Requests = field(factory=Requests)
     readers: Readers = field(factory=Readers)
+    #: Set, and replaced, when records have been committed or the state has been reloaded.
+    next_change: trio.Event = field(factory=trio.Event)
+    #: Whether the last batch ended with inputs still waiting.
+    is_overloaded: bool = False
     _windows: Windows = field(factory=Windows)
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
@@ -331,6 +335,7 @@ class Driver(Generic[E]):
             self.inbox.charge(item, worked_ms - before_ms)
             if worked_ms >= BATCH_MS_MAX:
                 break
+        self.is_overloaded = bool(self.inbox)
         # Tick last: after a stall, a message that seems overdue may have been queued all along.
         if now.mono_ms >= self._due_ms:
             self._ticked_ms = now.mono_ms
@@ -398,7 +403,12 @@ class Driver(Generic[E]):
             raise BatchFailed(unknown) from error
         if records:
             self._failures = 0
+            self._note_change()
         reach("after_committed")
+
+    def _note_change(self) -> None:
+        changed, self.next_change = self.next_change, trio.Event()
+        changed.set()
 
     def _execute_all(self, effects: list[Effect]) -> None:
         for effect in effects:
@@ -498,6 +508,7 @@ class Driver(Generic[E]):
             self.readers.reject_readers(self.failure)
             return False
         self.engine = engine
+        self._note_change()
         if self._recorder is not None:
             self._recorder.loaded(now)
         return True

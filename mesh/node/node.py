@@ -192,6 +192,16 @@ class Node:
         return max(self.asked_s, self._parts.driver.inbox.served_s)
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether inputs arrive faster than the node handles them."""
+        return self._parts.driver.is_overloaded
+
+    @property
+    def next_change(self) -> trio.Event:
+        """An event that is set when the node next commits anything, or reloads its state."""
+        return self._parts.driver.next_change
+
+    @property
     def failure(self) -> MeshError | None:
         """The error that currently prevents writing to disk, or None."""
         return self._parts.driver.failure

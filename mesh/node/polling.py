@@ -1,4 +1,4 @@
-"""The loop of every background service that polls."""
+"""The loop of every background service that works in passes."""
 
 from __future__ import annotations
 
@@ -19,11 +19,14 @@ async def poll(
     period_s: float,
     *,
     starts_now: bool = False,
+    quiet_s: float = 0.0,
     report: Callable[[Exception], None] | None = None,
     survives: type[Exception] = MeshError,
 ) -> NoReturn:
     """
     Call *step* every *period_s* until cancelled. It may return another pause, in seconds.
+
+    If it returns none, the period begins only once the node's data has changed, or after *quiet_s*.
 
     A damaged record has the node's state rebuilt. An error of the class *survives* is reported
     once while it repeats, by *report* or as a warning about the service *name*; the next pass tries
@@ -33,8 +36,12 @@ async def poll(
     if not starts_now:
         await trio.sleep(period_s)
     while True:
+        change = node.next_change
         try:
             pause_s, last_error = await step(), ""
+            if pause_s is None and quiet_s:
+                with trio.move_on_after(quiet_s):
+                    await change.wait()
         except DamagedRecord as error:
             pause_s = None
             node.distrust(error)

@@ -16,6 +16,8 @@ READ_BATCH: Final = 16
 SLICE_S: Final = 0.002
 #: Background work waits once per slice for this much idle time; most calls finish within it.
 QUIET_S: Final = 0.02
+#: Work that can be deferred waits this long for each slice while the node is overloaded.
+DEFERRED_S: Final = 0.5
 
 
 @define
@@ -25,16 +27,20 @@ class TimeSlices:
 
     Attributes:
         is_background: Whether it is background work, which gives way to calls and peers.
+        is_deferrable: Whether it also all but stops while the node is overloaded.
     """
 
     node: Node
     is_background: bool = False
+    is_deferrable: bool = False
     _began_s: float = field(factory=perf_counter)
 
     async def next(self) -> None:
         """Yield to other trio tasks if the current time slice is used up. Call this often."""
         if perf_counter() - self._began_s < SLICE_S:
             return
+        if self.is_deferrable and self.node.is_overloaded:
+            await trio.sleep(DEFERRED_S)
         if self.is_background:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()

@@ -29,6 +29,8 @@ FOLDER: Final = "blobs"
 BLOCK_BYTES: Final = 256 * 1024
 #: Large files are synced in steps of this size. One big sync would stall the database's commits.
 SYNC_BYTES: Final = 4 * 1024 * 1024
+#: An empty file, whose time of modification is that of the last complete sweep.
+_SWEPT: Final = "swept"
 _NAME: Final = re.compile(r"[0-9a-f]{64}")
 
 
@@ -88,7 +90,8 @@ class BlobStore:
 
     def has(self, digest: bytes) -> bool:
         """Whether a blob with this hash is stored. Its content is not verified."""
-        return self.path(digest).is_file()
+        # This runs for each file of the mesh, and a Path takes three times as long.
+        return os.path.isfile(f"{self.folder}/{digest.hex()}")  # noqa: PTH113
 
     def scan(self) -> dict[bytes, BlobInfo]:
         """Return all complete blobs by hash. Cost: O(blobs)."""
@@ -101,6 +104,20 @@ class BlobStore:
                         info = BlobInfo(status.st_size, int(status.st_mtime * 1000))
                         blobs[bytes.fromhex(entry.name)] = info
         return blobs
+
+    def swept_ms(self) -> int:
+        """Return when `note_sweep` last succeeded, or 0."""
+        try:
+            return int((self.folder / _SWEPT).stat().st_mtime * 1000)
+        except OSError:
+            return 0
+
+    def note_sweep(self, now_ms: int) -> None:
+        """Record that all files have been reviewed. A failure only makes the next sweep early."""
+        with suppress(OSError):
+            self.folder.mkdir(mode=0o700, exist_ok=True)
+            (self.folder / _SWEPT).touch(mode=0o600)
+            os.utime(self.folder / _SWEPT, (now_ms / 1000, now_ms / 1000))
 
     def free_bytes(self) -> int:
         """Return the free bytes on the disk that contains the blob store."""

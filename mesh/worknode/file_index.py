@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
+from itertools import islice
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -75,14 +76,14 @@ class FileIndex:
             if record is not None and record.digest == digest:
                 yield record
 
-    def candidates(self) -> Iterator[WorknodeId]:
+    def candidates(self, evicted_max: int | None = None) -> Iterator[WorknodeId]:
         """
         Yield the id of every file, the newest first, among those of other evicted items.
 
         The store may change between two steps. A file that changes meanwhile may be left out, but
-        is then added to `changed`. Cost: O(evicted items), read from disk.
+        is then added to `changed`. Cost: O(evicted items), read from disk; *evicted_max* limits it.
         """
         self.refresh()
         evicted = self.store.worknodes.finished.newest_first()
         yield from list(self._digests)
-        yield from evicted
+        yield from islice(evicted, evicted_max)

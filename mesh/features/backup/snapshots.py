@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Final
 
 import trio
@@ -18,7 +19,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.record import is_evictable
 
-#: Interval between checks for a due snapshot. A guess.
+#: The delay from a write to the check for a due snapshot. A guess.
 POLL_S: Final = 1.0
 #: Save a snapshot after this many entries, which take 0.15 s to replay. Beyond a million entries
 #: the interval grows with the log, because each snapshot writes the ids of all Worknodes.
@@ -42,8 +43,8 @@ class SnapshotScheduler:
     _not_before_s: float = 0.0
     _is_first: bool = True
 
-    async def save_if_due(self) -> None:
-        """Save a snapshot of the node's state if the log has grown enough since the last one."""
+    async def save_if_due(self) -> float | None:
+        """Save a snapshot if the log has grown enough, or return how long that has to wait."""
         replica, started_s = self.node.replica, trio.current_time()
         last = replica.table.last
         is_long = last - replica.snapshot_n >= max(TAIL_ENTRIES_MAX, last // TAIL_SHARE)
@@ -54,7 +55,9 @@ class SnapshotScheduler:
             is_long |= (
                 len(replica.store.worknodes.packed_matching(is_evictable)) >= TAIL_ENTRIES_MAX
             )
-        if is_long and started_s >= self._not_before_s:
+        if is_long and started_s < self._not_before_s:
+            return self._not_before_s - started_s
+        if is_long:
             # A disk that cannot take the snapshot may still take smaller writes.
             self._not_before_s = started_s + PAUSE_S_MAX
             await _prepare(self.node)
@@ -63,6 +66,7 @@ class SnapshotScheduler:
             await self.node.request(partial(Seal, is_snapshot_only=True))
             now_s = trio.current_time()
             self._not_before_s = now_s + min(PAUSE_FACTOR * (now_s - started_s), PAUSE_S_MAX)
+        return None
 
 
 async def _prepare(node: Node) -> None:
@@ -89,4 +93,4 @@ async def save_rebuilt(node: Node, report: Report) -> None:
 
 async def save_periodically(node: Node) -> None:
     """Save a snapshot of the node's state whenever one is due, until cancelled."""
-    await poll(node, "state", SnapshotScheduler(node).save_if_due, POLL_S)
+    await poll(node, "state", SnapshotScheduler(node).save_if_due, POLL_S, quiet_s=inf)

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
 import trio
 
-from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_PLAIN, OP_CLAIM
 from crdt.cells import REGISTER
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
@@ -77,6 +77,15 @@ class LogPublisher:
                 await in_packs(list(self._waiting.values()), self._attach, self._retry_later)
                 self._waiting, self._pack_due_s = {}, math.inf
 
+    async def run(self) -> None:
+        """Make a step after each change, and regularly while any log is unfinished."""
+
+        async def step() -> float | None:
+            await self.step()
+            return POLL_S if self._running or self._waiting or self._failed else None
+
+        await poll(self.node, "logs", step, POLL_S, quiet_s=RETRY_S)
+
     def _expects_more(self) -> bool:
         return (
             len(self._waiting) < ENTRY_FILES_MAX
@@ -85,7 +94,7 @@ class LogPublisher:
         )
 
     async def _collect(self) -> None:
-        node = self.node
+        node, ledger = self.node, self.node.replica.entry_store.ledger
         if self._store is not node.replica.store:
             self._store = node.replica.store
             self._changed, self._has_listed = self._store.follow(), False
@@ -97,12 +106,15 @@ class LogPublisher:
             return
         # After a failure or a cancellation below, the next call lists all logs.
         has_listed, self._has_listed = self._has_listed, False
-        members = node.replica.entry_store.ledger.members()
-        if not any(key != node.node_key and is_present(node, key) for key in members):
+        # Listing the members takes a millisecond in a large mesh.
+        if not (self._has_other(node.hellos()) or self._has_other(ledger.members())):
             return  # A node that is alone has nobody to share with.
         if (node.home.path / attempt_logs.FOLDER).is_dir():
             await self._collect_among(changed if has_listed else None)
         self._has_listed = True
+
+    def _has_other(self, members: Iterable[NodeKey]) -> bool:
+        return any(key != self.node.node_key and is_present(self.node, key) for key in members)
 
     async def _collect_among(self, changed: Collection[WorknodeId] | None) -> None:
         node, slices = self.node, TimeSlices(self.node, is_background=changed is None)
@@ -110,11 +122,14 @@ class LogPublisher:
         for item in changed or ():
             store = node.replica.store
             is_deleted = store.cell(item, (NS_PLAIN, DELETED, REGISTER)) is not None
-            file = file_record(store, item) if is_deleted else None
-            tasks.add(item if file is None else file.owner)
+            if is_deleted and (file := file_record(store, item)):
+                tasks.add(file.owner)
+            elif item in self._running or self._has_claimed(item):
+                tasks.add(item)
             await slices.next()
-        among = None if changed is None else tasks
-        logs = await trio.to_thread.run_sync(_local_logs, node.home.path, among)
+        among, logs = None if changed is None else tasks, []
+        if among is None or among:
+            logs = await trio.to_thread.run_sync(_local_logs, node.home.path, among)
         await node.settled()
         self._running = {log.task for log in logs if log.is_open}
         for log in logs:
@@ -124,6 +139,13 @@ class LogPublisher:
                 self._waiting[log.path] = log
                 self._pack_due_s = min(self._pack_due_s, trio.current_time() + PACK_S)
             await slices.next()
+
+    def _has_claimed(self, item: WorknodeId) -> bool:
+        """Whether this node has claimed an item. In a large mesh, it has no log of most."""
+        replica = self.node.replica
+        record = replica.store.worknodes.get(item)
+        claims = (step for step in (record.steps if record else ()) if step.code == OP_CLAIM)
+        return any(replica.author_of(claim.at) == replica.author for claim in claims)
 
     def _record(self, log: _LocalLog) -> FileRecord | None:
         return logs_of(self.node.replica.store, log.task).get((self.node.node_key, log.attempt))
@@ -159,7 +181,7 @@ class LogPublisher:
 
 async def publish_logs(node: Node) -> None:
     """Keep attaching the logs of finished attempts to their tasks, until cancelled."""
-    await poll(node, "logs", LogPublisher.of(node).step, POLL_S)
+    await LogPublisher.of(node).run()
 
 
 def _local_logs(home: Path, tasks: Collection[WorknodeId] | None) -> list[_LocalLog]:

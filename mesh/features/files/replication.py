@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from itertools import islice
+from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -39,6 +40,7 @@ from mesh.replica.rights import would_be_valid
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobInfo
 from mesh.transfer.messages import FEATURE_FILES
+from mesh.transfer.placement import COPIES as COPIES_WANTED
 from mesh.transfer.placement import copy_delay_s, is_surplus
 from mesh.worknode.file_index import FileIndex
 from mesh.worknode.files import COPIES, INTERNAL_ROLES, ROLE_LOG, FileRecord, file_record
@@ -49,7 +51,7 @@ from mesh.worknode.text import id_text
 POLL_S: Final = 1.0
 SWEEP_S: Final = 600.0
 #: A sweep reads every item. Beyond this many, the pause grows with them, up to a day, so that
-#: sweeps take about 0.1 % of a core.
+#: sweeps take about 0.1 % of a core, and a start reads only the latest ones.
 SWEEP_ITEMS: Final = 4_000
 #: The copies on a member that has not been heard for this long are replaced. A guess: longer than
 #: a reboot.
@@ -105,6 +107,10 @@ class Replicator:
     _index: FileIndex | None = None
     #: The blobs that this sweep has kept for the sake of another record.
     _kept: set[bytes] = field(factory=set)
+    #: Whether the end of the current sweep is to be recorded, for the next start.
+    _is_recorded: bool = False
+    #: Until when the members that could take a copy are not determined again, and those.
+    _takers: tuple[float, frozenset[NodeKey]] = (-inf, frozenset())
 
     async def run(self) -> None:
         """
@@ -124,25 +130,16 @@ class Replicator:
         checked.
         """
         index = await self.storage.index(is_background=True)
-        slices = TimeSlices(self.node, is_background=True)
-        if index is not self._index:
-            self._index, self._sweep_due_s = index, 0.0
-        if trio.current_time() >= self._sweep_due_s:
-            periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)
-            self._sweep_due_s = trio.current_time() + min(periods * SWEEP_S, DAY_S)
-            self._start_sweep(index)
-            await self._sweep_disk(periods * VERIFY_BYTES_MAX, slices)
-        if any(
-            self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
-        ):
-            known, self._reliable = self._reliable, {}
-            for key in known:
-                self._counts(key)
-            self._start_sweep(index)
+        slices = TimeSlices(self.node, is_background=True, is_deferrable=True)
+        self._takers = -inf, frozenset()
+        await self._sweep_if_due(index, slices)
         while index.store is self.node.replica.store:
             is_sweep = not index.changed
             item = next(self._unswept, None) if is_sweep else index.changed.pop()
             if item is None:
+                if self._is_recorded:
+                    self._is_recorded = False
+                    self.storage.blobs.note_sweep(self.node.now().wall_ms)
                 return
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
@@ -154,6 +151,32 @@ class Replicator:
                 self.node.log(Log("warning", "file.review_failed", (("error", error.message),)))
             await slices.next()
 
+    async def _sweep_if_due(self, index: FileIndex, slices: TimeSlices) -> None:
+        periods = max(1, len(index.store.worknodes) // SWEEP_ITEMS)
+        pause_s = min(periods * SWEEP_S, DAY_S)
+        if index is not self._index:
+            self._index, self._sweep_due_s = index, 0.0
+            if len(index.store.worknodes.finished) > SWEEP_ITEMS:
+                self._resume(index, pause_s)
+        if trio.current_time() >= self._sweep_due_s:
+            self._sweep_due_s = trio.current_time() + pause_s
+            self._start_sweep(index)
+            self._is_recorded = periods > 1
+            await self._sweep_disk(periods * VERIFY_BYTES_MAX, slices)
+        if any(
+            self._is_reliable(key) != was_reliable for key, was_reliable in self._reliable.items()
+        ):
+            known, self._reliable = self._reliable, {}
+            for key in known:
+                self._counts(key)
+            self._start_sweep(index)
+
+    def _resume(self, index: FileIndex, pause_s: float) -> None:
+        """Review the latest files, which may lack copies, and keep the schedule of the last run."""
+        self._unswept, self._kept, self._is_recorded = index.candidates(SWEEP_ITEMS), set(), False
+        age_s = abs(self.node.now().wall_ms - self.storage.blobs.swept_ms()) / 1000
+        self._sweep_due_s = trio.current_time() + max(SWEEP_S, pause_s - age_s)
+
     def _start_sweep(self, index: FileIndex) -> None:
         self._unswept, self._kept = index.candidates(), set()
 
@@ -161,16 +184,16 @@ class Replicator:
         """Act on one record. Only a removal reads the others that share its blob."""
         node, blobs, digest = self.node, self.storage.blobs, record.digest
         self._orphaned_s.pop(digest, None)
-        is_stored, is_kept = blobs.has(digest), is_sweep and digest in self._kept
+        is_kept = is_sweep and digest in self._kept
         if not is_live(node, record):
             self._pending.pop(record.id, None)
             if (record.author, record.role) == (node.node_key, ROLE_LOG) and may_discard(node):
                 _remove_original(node.home.path, record)
-            if not is_kept and (is_stored or blobs.partial_size(digest)):
+            if not is_kept and (blobs.has(digest) or blobs.partial_size(digest)):
                 await self._remove_if_unused(digest)
         elif node.node_key not in record.holders:
-            self._schedule_copy(record, is_stored=is_stored)
-        elif not is_stored:
+            self._schedule_copy(record)
+        elif not blobs.has(digest):
             async with self.storage.lock:
                 if not self.storage.has(record):
                     await node.submit([self._withdrawal(record)])
@@ -210,9 +233,12 @@ class Replicator:
         steady = [key for key in reliable if trio.current_time() - self._steady_s[key] >= STEADY_S]
         return is_surplus(own, digest, steady) and may_discard(self.node)
 
-    def _schedule_copy(self, record: FileRecord, *, is_stored: bool) -> None:
+    def _schedule_copy(self, record: FileRecord) -> None:
         delay_s = self._delay_s(record)
-        is_here = delay_s is not None and self.storage.has(record)
+        is_stored = delay_s is not None and self.storage.blobs.has(record.digest)
+        is_here = is_stored or (
+            delay_s is not None and log_from_result(self.node.replica.store, record) is not None
+        )
         sources = frozenset({self.node.node_key}) if is_here else record.holders
         if delay_s is None or self._are_absent(sources) or not self._may_confirm(record):
             self._pending.pop(record.id, None)
@@ -233,9 +259,12 @@ class Replicator:
     def _delay_s(self, record: FileRecord) -> float | None:
         """Return how long to wait before copying a file, or None if it has enough copies."""
         copies = sum(map(self._counts, record.holders))
-        others = self._online() - record.holders
-        candidates = [key for key in others if is_permanent(self.node, key)]
-        key = record.digest
+        if copies >= COPIES_WANTED:
+            return None
+        if trio.current_time() >= self._takers[0]:
+            takers = frozenset(key for key in self._online() if is_permanent(self.node, key))
+            self._takers = trio.current_time() + POLL_S, takers
+        candidates, key = self._takers[1] - record.holders, record.digest
         if record.role in INTERNAL_ROLES:
             # The same members take all files of a pack.
             key = record.author + b"%d" % (record.created_ms // _PLACEMENT_MS)

@@ -2,8 +2,9 @@
 The index service: keeps a node's index in step with its store.
 
 A write to the store only adds an id to a set. The ids move to a queue in the index, and are indexed
-every few seconds or before a query. The queue is committed with the checkpoint, so a rebuild
-continues after a restart. If the file cannot be written, the index is kept in memory instead.
+a few seconds later or before a query. Periodic jobs read the index as it is (`lagging_index`). The
+queue is committed with the checkpoint, so a rebuild continues after a restart. If the file cannot
+be written, the index is kept in memory instead.
 """
 
 from __future__ import annotations
@@ -31,12 +32,15 @@ from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, 
 from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
+from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
 from mesh.worknode.store import PROGRESS, Store
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
 PERIOD_S: Final = 5.0
+#: The longest wait for a change. A first query or a discarded file calls for work without one.
+_QUIET_S: Final = 60.0
 #: Queued Worknodes that any query waits for: about a second of work.
 SHORT_QUEUE: Final = 2_000
 #: How long a query to a running node waits for a rebuild; less than its client waits for it.
@@ -75,6 +79,8 @@ class Index:
         self.generation = 0
         #: Whether a background service completes a rebuild that no query waits for.
         self.is_maintained = False
+        #: Whether a background service indexes the changes, once the index exists.
+        self.is_followed = False
         node.services.on_close(self.close)
         node.replica.store.finder = self
 
@@ -441,6 +447,19 @@ class Index:
         return self._tables is not None and not self._is_outdated()
 
     @property
+    def may_lag(self) -> bool:
+        """Whether a periodic job can leave updates to the background service."""
+        return self.is_maintained or (self.is_followed and self.exists)
+
+    @property
+    def is_lagging(self) -> bool:
+        """Whether the background service has changes left to index."""
+        if not self.may_lag:
+            return False
+        is_ready = self.is_open and self._opening is None and not self._changed
+        return not is_ready or bool(self.rows("SELECT 1 FROM due LIMIT 1"))
+
+    @property
     def exists(self) -> bool:
         """Whether the search index has been created, in this run of the node or an earlier one."""
         return self._tables is not None or (self.node.home.path / NAME).exists()
@@ -504,6 +523,23 @@ async def ready_index(node: Node) -> Index | None:
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 
+async def lagging_index(node: Node) -> Index | None:
+    """
+    Return *node*'s search index for a periodic job, without the changes of the last few seconds.
+
+    Return None if it is not open yet. Only a node that runs no index service updates it here.
+    """
+    index = index_of(node)
+    if not index.may_lag:
+        return await ready_index(node)
+    return index if index.is_open else None
+
+
+async def index_for(context: Context) -> Index | None:
+    """Return `ready_index` to a caller's operation, and `lagging_index` to the node's own jobs."""
+    return await (ready_index if context.operation else lagging_index)(context.node)
+
+
 async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) -> bool:
     refresh = partial(index_of(node).refresh, TimeSlices(node), history=history, if_short=if_short)
     # First a damaged file is replaced, and then an unwritable one.
@@ -520,13 +556,16 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     With *only_if_used*, nothing is done until a query has created the index.
     """
     index = index_of(node)
-    index.is_maintained = not only_if_used
+    index.is_maintained, index.is_followed = not only_if_used, True
 
-    async def step() -> None:
+    async def step() -> float | None:
         with suppress(IndexReset):
             if node.replica.entry_store.is_behind:
                 index.purge()
             elif index.exists or not only_if_used:
-                await index.refresh(TimeSlices(node, is_background=True), rounds=1)
+                slices = TimeSlices(node, is_background=True, is_deferrable=True)
+                await index.refresh(slices, rounds=1)
+            return None
+        return PERIOD_S
 
-    await poll(node, "index", step, PERIOD_S)
+    await poll(node, "index", step, PERIOD_S, quiet_s=_QUIET_S)

@@ -9,7 +9,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from capability.ids import WorknodeId
-from crdt.codec import INT_MAX, decode_trusted, encode_trusted
+from crdt.codec import INT_MAX, decode_trusted, encode_valid
 from crdt.errors import CodecError
 from mesh.features.agents.usage import Used
 from mesh.features.index.items import Actor, Completion, Item, RunFacts, State
@@ -78,7 +78,7 @@ _WORDS: Final = """
 #: SQLite before 3.27 has only the mode that keeps the accents of letters with several.
 _UNACCENTED: Final = "remove_diacritics 2"
 _UNACCENTED_MOSTLY: Final = "remove_diacritics 1"
-_WRITE: Final = f"REPLACE INTO item VALUES ({', '.join('?' * 23)})"
+_WRITE: Final = f"INSERT INTO item VALUES ({', '.join('?' * 23)})"
 
 
 def schema() -> list[str]:
@@ -208,6 +208,8 @@ class Tables:
         previous = None
         if row is not None:
             previous = Previous._make((*row[:-1], spent_by(Facts.decode(row[-1]).runs)))
+            # REPLACE would open a savepoint, at which FTS5 writes a segment for each item.
+            execute("DELETE FROM item WHERE key = ?", (previous.key,))
         key = execute(_WRITE, (previous and previous.key, node, *self._columns(item))).lastrowid
         assert key is not None
         self._write_text(key, item)
@@ -250,7 +252,7 @@ class Tables:
             *((keys[item.result[0]], *item.result[1:]) if item.result else (None, None, None)),
             json.dumps(item.gates) if item.gates else None,
             item.tags,
-            encode_trusted(facts),
+            encode_valid(facts),
         )
 
     def _write_spent(self, key: int, old: list[Spent], new: list[Spent]) -> None:

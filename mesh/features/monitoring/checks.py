@@ -140,13 +140,14 @@ async def _processes(node: Node, _: str) -> list[Problem]:
 async def _budgets(node: Node, _: str) -> list[Problem]:
     await refresh_backlog(node, TimeSlices(node))
     await node.settled()
+    budgets = all_spending(node, may_lag=True)
     warnings = [
         Problem(f"{spending.subtree.hex()} warning", warning, "mesh budget show")
-        for spending in all_spending(node)
+        for spending in budgets
         if not spending.is_exhausted and (warning := warning_of(node.replica, spending))
     ] + [
         Problem(f"{spending.subtree.hex()} unpriced", warning, "mesh budget show")
-        for spending in all_spending(node)
+        for spending in budgets
         # A limit on tokens or runs still ends the spending.
         if spending.budget.runs is spending.budget.tokens is None
         and (warning := unknown_cost_warning(node.replica, spending))

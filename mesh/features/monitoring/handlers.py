@@ -10,7 +10,7 @@ import trio
 from capability.ids import WorknodeId
 from mesh.core.errors import MeshError, NotFound
 from mesh.features.files.log_reader import LogChunk, LogSource, read_log
-from mesh.features.index.service import ready_index
+from mesh.features.index.service import lagging_index
 from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
@@ -45,7 +45,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     folder = backup_folder_of(context.node)
     # The check `landing` reads the index only if there is one.
     with suppress(MeshError):
-        await ready_index(context.node)
+        await lagging_index(context.node)
     for check in CHECKS:
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)

@@ -19,7 +19,7 @@ from mesh.core.report_texts import (
 from mesh.features.agents.claim_views import current_delivery, is_lease_expired
 from mesh.features.agents.usage import Usage
 from mesh.features.index.items import is_by_agent
-from mesh.features.index.service import current_index
+from mesh.features.index.service import lagging_index
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST
 from mesh.features.reporting import handlers
 from mesh.features.reporting.causes import (
@@ -182,7 +182,8 @@ def _activity_of(context: Context, survey: Survey, task: WorknodeId) -> Activity
 
 async def latest_run_ms(context: Context, after_ms: int) -> int:
     """Return when an agent last began a run or reported on one, or *after_ms* if that is later."""
-    index = await current_index(context.node)
+    if (index := await lagging_index(context.node)) is None:
+        return after_ms
     runs = (run for (data,) in index.rows(_LATEST_RUNS, after_ms) for run in index.facts(data).runs)
     return max([after_ms, *(run.at_ms for run in runs if run.is_agent and run.is_counted)])
 

@@ -22,6 +22,7 @@ import trio
 from crdt.classes import define, field
 from mesh.core.errors import MeshError
 from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.features.index.service import index_of
 from mesh.features.monitoring import notices
 from mesh.features.monitoring.channels import deliver, is_remote, payload_of, undelivered
 from mesh.features.monitoring.notices import KEY_CHARACTERS, Activity, Need, Notice
@@ -36,6 +37,7 @@ FINISHED: Final = "finished"
 _SEVERITIES: Final = {NEEDS_PERSON: "medium", FINISHED: "low"}
 
 # These times are guesses.
+#: The delay from a change to the next look, and between looks while a notice is waiting.
 POLL_S: Final = 5.0
 #: Some waits begin by time alone, so the tasks are looked at this often even if nothing is written.
 LOOK_S_MAX: Final = 60.0
@@ -106,22 +108,18 @@ class Notifier:
     _routes: dict[tuple[str, str], _Route] = field(factory=dict)
     #: Since when this node has seen each current need, and the current activity.
     _seen_s: dict[str | Activity, float] = field(factory=dict)
-    #: The length of the log and the time at the last look, unless a notice is waiting.
-    _settled: tuple[int, float] | None = None
 
     async def run(self) -> None:
-        await poll(self.node, "notices", self.step, POLL_S, starts_now=True)
+        await poll(self.node, "notices", self.step, POLL_S, starts_now=True, quiet_s=LOOK_S_MAX)
 
     async def step(self) -> float | None:
-        """Send the notices that are due, and return the pause until the next look."""
+        """Send the notices that are due. Return the pause, or None to wait for a change."""
         node, began_s = self.node, self._now_s()
         self._follow_settings()
         if not self._routes or node.replica.entry_store.is_behind:
-            self._seen_s, self._settled = {}, None
+            self._seen_s = {}
             return None
-        entries, settled = node.replica.table.last, self._settled
-        if settled and settled[0] == entries and began_s - settled[1] < LOOK_S_MAX:
-            return None
+        is_waiting = index_of(node).is_lagging
         context = Context(node, is_running=True)
         survey = await Survey.of(context, node.replica.store.root)
         needs, activity = (
@@ -132,7 +130,6 @@ class Notifier:
         present: list[str | Activity] = [activity, *(need.key for need in needs)]
         now_s = self._now_s()
         self._seen_s = {key: self._seen_s.get(key, now_s) for key in present}
-        is_waiting = False
         async with trio.open_nursery() as nursery:
             for route in self._routes.values():
                 if route.topic == NEEDS_PERSON:
@@ -141,8 +138,8 @@ class Notifier:
                     # An error must not cancel a delivery that is under way.
                     with suppress(MeshError):
                         is_waiting |= await self._tell_report(nursery, route, activity)
-        self._settled = None if is_waiting else (entries, began_s)
-        return min(max(POLL_S, _DUTY * (now_s - began_s)), LOOK_S_MAX)
+        pause_s = min(max(POLL_S, _DUTY * (now_s - began_s)), LOOK_S_MAX)
+        return pause_s if is_waiting or pause_s > POLL_S else None
 
     def _now_s(self) -> float:
         return self.node.now().mono_ms / 1_000
@@ -152,7 +149,6 @@ class Notifier:
         names = [(t, c) for t in settings.get("notify", ()) for c in settings.get("alerts", ())]
         if set(names) != self._routes.keys():
             self._routes = {name: self._routes.get(name) or _Route(*name, run_ms) for name in names}
-            self._settled = None
 
     def _tell_needs(
         self, nursery: trio.Nursery, route: _Route, survey: Survey, needs: list[Need]

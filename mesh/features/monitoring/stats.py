@@ -12,7 +12,7 @@ from mesh.core.errors import Precondition
 from mesh.core.timing import Timing
 from mesh.features.agents.claim_views import actor_name
 from mesh.features.index.items import Actor
-from mesh.features.index.service import Index, current_index
+from mesh.features.index.service import Index, current_index, lagging_index
 from mesh.features.index.subtrees import PAGE_ROWS, TASKS
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.metric_formats import influx, prometheus
@@ -94,19 +94,23 @@ async def stats(context: Context, args: StatsArgs) -> Stats:
         raise Precondition(
             "the node is not running, so it has no metrics", hint="start it: mesh up"
         )
-    metrics = await collect_metrics(context)
+    metrics = await collect_metrics(context, is_scrape=args["format"] is not None)
     if args["format"] is not None:
         render = prometheus if args["format"] == "prometheus" else influx
         metrics["lines"] = render(metrics)
     return metrics
 
 
-async def collect_metrics(context: Context) -> Stats:
-    """Collect current gauges, and counters since startup. Cost: O(open and recent tasks)."""
+async def collect_metrics(context: Context, *, is_scrape: bool = True) -> Stats:
+    """
+    Collect current gauges, and counters since startup. Cost: O(open and recent tasks).
+
+    A monitoring system's scrape does not update the index, so its figures of agents may lag.
+    """
     import resource  # noqa: PLC0415 - no command needs it
 
     node = context.node
-    index = await current_index(node)
+    index = (await lagging_index(node) if is_scrape else None) or await current_index(node)
     await refresh_backlog(node, TimeSlices(node))
     status, used = node_status(node), resource.getrusage(resource.RUSAGE_SELF)
     running = [

@@ -94,27 +94,28 @@ def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     return Budget(*(value if type(value) is int and value >= 0 else None for value in values))
 
 
-def spending_on(node: Node, worknode_id: WorknodeId) -> list[Spending]:
+def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -> list[Spending]:
     """
     Return the spending budgets of an item and its ancestors with their use, nearest first.
 
+    With *may_lag*, the runs of the last few seconds may be missing, as for `lagging_index`.
     Cost: O(depth) if there are none.
     """
     store = node.replica.store
     return [
-        _ledger(node).spending(subtree, budget, node.now().wall_ms)
+        _ledger(node).spending(subtree, budget, node.now().wall_ms, may_lag=may_lag)
         for subtree in (worknode_id, *ancestors_of(store, worknode_id))
         if (budget := budget_of(store, subtree)) is not None
     ]
 
 
-def all_spending(node: Node) -> list[Spending]:
+def all_spending(node: Node, *, may_lag: bool = False) -> list[Spending]:
     """Return the current use of each budget, except those of finished and archived items."""
     subtrees = node.tasks.budgeted()
     return [
         spending
         for subtree in subtrees
-        for spending in spending_on(node, subtree)
+        for spending in spending_on(node, subtree, may_lag=may_lag)
         if spending.subtree == subtree
     ]
 
@@ -158,7 +159,9 @@ class _Ledger:
         self._index, self._generation = index, index.generation
         index.observers.append(self._observe)
 
-    def spending(self, subtree: WorknodeId, budget: Budget, now_ms: int) -> Spending:
+    def spending(
+        self, subtree: WorknodeId, budget: Budget, now_ms: int, *, may_lag: bool
+    ) -> Spending:
         window = self.windows.get(subtree)
         if window is None or window.period_s != budget.period_s:
             window = self.windows[subtree] = _Window(subtree, budget.period_s)
@@ -166,10 +169,10 @@ class _Ledger:
         # First a damaged file is replaced, and then an unwritable one.
         for _ in range(2):
             with suppress(IndexReset):
-                return Spending(subtree, budget, self._used(window, since_ms))
-        return Spending(subtree, budget, self._used(window, since_ms))
+                return Spending(subtree, budget, self._used(window, since_ms, may_lag=may_lag))
+        return Spending(subtree, budget, self._used(window, since_ms, may_lag=may_lag))
 
-    def _used(self, window: _Window, since_ms: int) -> Amounts:
+    def _used(self, window: _Window, since_ms: int, *, may_lag: bool) -> Amounts:
         index, store = self._index, self._index.node.replica.store
         index.open_now()
         if self._generation != index.generation:
@@ -180,7 +183,7 @@ class _Ledger:
             # An item that is outside now may have been inside when it was indexed.
             return is_within(store, node, window.subtree) or index.is_indexed(node)
 
-        if window.used is not None:
+        if window.used is not None and not (may_lag and index.may_lag):
             window.seq = index.refresh_now(is_needed, window.seq)
         if window.used is None:
             window.seq = index.refresh_now(is_needed, None)

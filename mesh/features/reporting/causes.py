@@ -11,7 +11,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.workers import TARGET_FAILING
 from mesh.features.index.items import State
-from mesh.features.index.service import ready_index
+from mesh.features.index.service import index_for
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
@@ -234,7 +234,7 @@ def headline(cause: Cause) -> str:
 
 async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
     """Return the raised alerts, except those of questions and of tasks outside *root*."""
-    index, replica = await ready_index(context.node), context.node.replica
+    index, replica = await index_for(context), context.node.replica
     is_inside, found = inside(replica.store, root), []
     for (alert,) in index.rows(_RAISED) if index else ():
         is_question = read_fields(replica, alert).register(NS_PLAIN, QUESTION)

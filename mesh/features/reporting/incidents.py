@@ -13,7 +13,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from crdt.classes import define, field
 from mesh.features.index.items import State
-from mesh.features.index.service import index_of, ready_index
+from mesh.features.index.service import index_for, index_of
 from mesh.features.landing.corrections import missed_corrections
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.operations.context import Context
@@ -59,8 +59,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
     """Return the incidents that are not handled, the latest first. Cost: O(recent tasks)."""
     node = context.node
     # The monitor of an embedded node is no reason to build an index.
-    is_wanted = context.operation or index_of(node).exists
-    index = await ready_index(node) if is_wanted else None
+    index = await index_for(context) if context.operation or index_of(node).exists else None
     known, slices = node.services.get(_Known), TimeSlices(node)
 
     @cache

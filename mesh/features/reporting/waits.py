@@ -136,7 +136,8 @@ class Waits:
     @cached_property
     def budgets(self) -> dict[WorknodeId, Found]:
         """The exhausted budgets, by the subtree that they are set on."""
-        spent = (one for one in all_spending(self._context.node) if one.is_exhausted)
+        budgets = all_spending(self._context.node, may_lag=not self._context.operation)
+        spent = (one for one in budgets if one.is_exhausted)
         return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
 
     def _spent(self, subtree: WorknodeId) -> Found:

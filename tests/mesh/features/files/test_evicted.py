@@ -78,6 +78,33 @@ async def test_sweeps_get_rarer_as_the_items_grow(tmp_path, monkeypatch):
         assert replicator._sweep_due_s - began_s >= 5 * replication.SWEEP_S
 
 
+@pytest.mark.parametrize("files", [6, 24])
+async def test_a_start_reads_only_the_latest_files_and_keeps_the_schedule_of_sweeps(
+    tmp_path, monkeypatch, files
+):
+    async def review(_, record, *, is_sweep):
+        reviewed.append(record.id)
+
+    async def started():
+        reviewed.clear()
+        replicator = Replicator(anna.node, FileStorage.of(anna.node))
+        await replicator.review()
+        assert len(reviewed) == 3
+        return replicator
+
+    async with mesh_of(tmp_path) as mesh:
+        anna, reviewed = mesh.anna, []
+        await evict(anna, *[await attach(anna, "/", b"%d" % number) for number in range(files)])
+        monkeypatch.setattr(replication, "SWEEP_ITEMS", 3)
+        monkeypatch.setattr(Replicator, "_review", review)
+        overdue = await started()
+        assert overdue._sweep_due_s <= trio.current_time() + replication.SWEEP_S
+        overdue._sweep_due_s = 0
+        await overdue.review()
+        assert len(set(reviewed)) == files
+        assert (await started())._sweep_due_s > trio.current_time() + 1.5 * replication.SWEEP_S
+
+
 async def test_a_file_whose_holders_are_offline_is_not_read_again_and_again(tmp_path, monkeypatch):
     async with mesh_of(tmp_path) as mesh:
         anna, ben = mesh.anna, await mesh.join("ben")
