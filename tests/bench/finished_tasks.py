@@ -5,7 +5,7 @@ The homes are those of `tests.bench.capacity.homes`, so each task has the record
 leaves. Memory is the node's resident set once it is idle after a start. The figures per task are
 the difference between two homes, both large enough to fill the node's caches.
 
-    python -m tests.bench.finished_tasks [FOLDER [VERSION [TASKS TASKS]]]
+    python -m tests.bench.finished_tasks [FOLDER [VERSION [TASKS TASKS [MODE…]]]]
 
 Building each home takes up to 20 minutes. They are kept in FOLDER, if one is named, and reused.
 """
@@ -52,6 +52,7 @@ def measure(aged: AgedHome, folder: Path) -> dict[tuple[str, str], float]:
     with node.running():
         node.ask("status")
         figures["start", "s"] = time.perf_counter() - began_s
+        figures["node CPU until it answers", "s"] = cpu_s(node.pid)
         node.wait_until_idle()
         figures["node CPU until idle", "s"] = cpu_s(node.pid)
         figures[_MEMORY] = rss_bytes(node.pid) / 2**20
@@ -75,11 +76,12 @@ def _rows(few: AgedHome, many: AgedHome, folder: Path) -> Iterator[Row]:
         yield Row(f"{key[0]}, per task", many.version, many.mode, per_task, "B", target)
 
 
-def run_benchmark(kept: str = "", version: str = CURRENT, *sizes: str) -> Results:
+def run_benchmark(kept: str = "", version: str = CURRENT, *more: str) -> Results:
     rows: list[Row] = []
+    sizes, modes = more[:2] or SIZES, more[2:] or MODES
     with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-        for mode in MODES:
-            homes = (aged_home(Path(kept or folder), version, mode, int(n)) for n in sizes or SIZES)
+        for mode in modes:
+            homes = (aged_home(Path(kept or folder), version, mode, int(n)) for n in sizes)
             rows += _rows(*homes, Path(folder))
     return Results(tuple(rows))
 

@@ -76,6 +76,7 @@ class Node:
     """A home, and the node that runs on it inside `running`."""
 
     pid: int
+    started_s: float
 
     def __init__(self, home: Path, version: str = CURRENT) -> None:
         self.home, self.version, self._environment = home, version, environment(version)
@@ -115,7 +116,7 @@ class Node:
 
             wait_until(is_connected, "the node to start", 0.02)
             with connection.makefile("rwb") as self._lines:
-                self.pid = process.pid
+                self.pid, self.started_s = process.pid, time.monotonic()
                 yield self
 
     def ask(self, operation: str, **arguments: Any) -> Any:

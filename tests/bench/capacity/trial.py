@@ -15,6 +15,7 @@ from typing import Final
 import trio
 from attrs import define, evolve, field
 
+from mesh.api.socket.server import LOAD_S
 from mesh.storage.blobs import BlobStore
 from tests.bench.capacity.homes import AgedHome
 from tests.bench.capacity.nodes import Node, Project, wait_until
@@ -24,9 +25,10 @@ from tests.bench.measure import cpu_s, percentile, rss_bytes
 
 _WORKERS: Final = 2
 _RECOVER_S_MAX: Final = 15
-#: A step that fails while the node uses less of a core is repeated once. One pause, such as for
-#: the imports after a start, would otherwise end the search.
+#: A step that fails while the node uses less of a core is repeated once, since one pause would
+#: otherwise end the search. So is a step during the imports that follow a start.
 _BUSY: Final = 0.75
+_WARM_S: Final = LOAD_S + 5
 #: A step ends early once the node is this far behind.
 _HOPELESS_S: Final = 3 * LAG_S_MAX
 #: The search ends when the fewest agents that overload the node are at most this many times the
@@ -197,13 +199,16 @@ async def _steps(
         search = iter(lambda: next_machines(steps, plan.near, peers.most), None)
         for machines in plan.machines or search:
             for _ in range(2):
+                began_s = time.monotonic() - node.started_s
                 plan.on_step(step := await _step(node.pid, peers, local, machines, plan.seconds))
-                if step.keeps_up or step.cpu > _BUSY:
+                has_imported = began_s < _WARM_S and time.monotonic() - node.started_s > LOAD_S
+                if step.keeps_up or (step.cpu > _BUSY and not has_imported):
                     break
             steps.append(step)
             if trio.current_time() > until_s and any(step.keeps_up for step in steps):
                 break
         while plan.hold_s and (machines := next_hold(steps)):
+            await trio.sleep(max(0, node.started_s + _WARM_S - time.monotonic()))
             step = await _step(node.pid, peers, local, machines, plan.hold_s)
             steps.append(evolve(step, is_held=True))
             plan.on_step(steps[-1])
