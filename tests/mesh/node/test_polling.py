@@ -11,7 +11,7 @@ from mesh.node.polling import poll
 
 async def test_pauses_and_errors(autojump_clock):
     logged, distrusted, times = [], [], []
-    node = SimpleNamespace(log=logged.append, distrust=distrusted.append)
+    node = SimpleNamespace(log=logged.append, distrust=distrusted.append, next_change=trio.Event())
     busy, damage = Unavailable("busy"), DamagedRecord("damaged")
     outcomes = iter([1, busy, busy, None, busy, damage, KeyError("a bug")])
 
