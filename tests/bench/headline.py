@@ -30,14 +30,13 @@ import trio
 from cli.daemon.main import COLLECT_AFTER
 from mesh.core.inputs import EVENTUAL
 from mesh.node.node import open_node
-from tests.bench import apply, claims, crdt_libraries, landing, visible, writes
+from tests.bench import apply, claims, crdt_libraries, visible, writes
 from tests.bench.commands import MESH, run_python
 from tests.bench.corpus import KEYS, UPDATES
 from tests.bench.measure import best, machine, rss_bytes, timed, version_of
 from tests.bench.members import LOOPBACK, founded
 from tests.bench.task_table import TaskTable
 from tests.cli.machine import LOOPBACK_ONLY
-from tests.mesh.worker.git.projects import ENVIRONMENT
 
 #: Scales a size down for `--quick`.
 Size = Callable[[int], int]
@@ -121,20 +120,11 @@ def _commands(folder: Path, size: Size) -> Iterator[Line]:
         run_python(home, (*MESH, "down"))
 
 
-def _landing(folder: Path, size: Size) -> Iterator[Line]:
-    os.environ.update(ENVIRONMENT)
-    files = size(1_000)
-    times = landing.measure(folder, files, size(landing.LANDINGS))
-    git = {"git alone": 1e3 * median(times["git"])}
-    yield Line(f"Landing a task, {files:,} files", "ms", 1e3 * median(times["mesh"]), git)
-
-
 SECTIONS: Final = {
     "claims": _claims,
     "updates": _updates,
     "writes": _writes,
     "commands": _commands,
-    "landing": _landing,
 }
 
 
