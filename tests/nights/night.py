@@ -37,6 +37,7 @@ from tests.nights.programs import Agent
 from tests.nights.project import Project
 from tests.nights.push_rates import PushRates
 from tests.nights.reports import Reports
+from tests.nights.reuse import Reuse
 from tests.nights.reverts import Reverts
 from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
@@ -58,7 +59,6 @@ class Machine:
     """
     Attributes:
         ills: For each illness, how many faults are causing it.
-        answers: What git has answered in the clone since that last changed.
         busy: The checks that are running on it, and the git commands that hang.
         steps_left: Its commands are killed after this many more steps, and `struck` is set.
         power: Held by the fault that has stopped its node.
@@ -69,7 +69,6 @@ class Machine:
     cache: Path
     host: object = None
     ills: Counter = field(factory=Counter)
-    answers: dict = field(factory=dict)
     processes: list = field(factory=list)
     busy: int = 0
     steps_left: int = 0
@@ -110,6 +109,7 @@ class Night:
         self.project = Project(self)
         self.other_checks = OtherChecks(self)
         self.push_rates = PushRates(self)
+        self.reuse = Reuse(self)
         self.models = Models(self)
         self.reverts = Reverts(self)
         self.corrections = Corrections(self)
@@ -124,7 +124,11 @@ class Night:
         """Run the night and return it, or raise Violation."""
         path = f"{self.folder / 'bin'}{os.pathsep}{os.environ['PATH']}"
         environment = {**ENVIRONMENT, "PATH": path, "HOME": str(self.folder), "TZ": "UTC"}
-        with patch.dict(os.environ, environment, clear=True), Seams(self).installed():
+        with (
+            patch.dict(os.environ, environment, clear=True),
+            Seams(self).installed(),
+            self.reuse.installed(),
+        ):
             self._furnish()
             self.project.furnish()
             self.push_rates.furnish()
@@ -179,6 +183,7 @@ class Night:
         (self.origin / "hooks").mkdir()
         self.git(self.origin, "config", "receive.autoGc", "false")
         files = "M 644 inline shared\ndata 6\nstart\nM 644 inline .gitignore\ndata 8\n*.cache\n"
+        files += self.reuse.files()
         start = f"commit refs/heads/main\ncommitter T <t@t> 1 +0000\ndata 6\nStart\n{files}"
         self.git(self.origin, "fast-import", "--quiet", stdin=start)
         settings = ("maintenance.auto=false", f"commit.gpgSign={self.options.signs}")
@@ -224,7 +229,6 @@ class Night:
             process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
             self.processes[pid] = process
             machine.processes.append(process)
-            machine.answers.clear()
             self.log(name, f"starts: mesh {' '.join(arguments)}")
             self.clock.start(partial(self._command, process, arguments), process)
             await process.ended.wait()
@@ -297,9 +301,6 @@ class Night:
             assert may_fail or result.code == 0, (arguments, result)
             return result.output.strip()
 
-        if may_fail:
-            for machine in self.machines:
-                machine.answers.clear()
         return self.clock.in_loop(run)
 
     def printed(self, who, line):

@@ -92,6 +92,7 @@ async def check(program):
     broken = sorted(name for name in files if name.startswith(BREAKS_CHECK))
     if night.options.setup and not (folder / "installed.cache").exists():
         night.violate("a check runs only after the set-up", folder.name)
+    night.reuse.use(folder, f"check{len(night.trace)}")
     ills = ("no_tool", "hung_check", *["flaky"] * is_first)
     cause = next((ill for ill in ills if machine.ills[ill]), "code" if broken else None)
     if cause is not None:
@@ -175,6 +176,7 @@ class Agent:
                 night.violate(
                     "a task starts with its prerequisites' work", f"{task.title}: {title}"
                 )
+        night.reuse.use(folder, task.title)
         (folder / task.title).write_text("work\n")
         night.corrections.heed(program, task)
         if task.is_protected:

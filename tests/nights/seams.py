@@ -6,12 +6,10 @@ import fcntl
 import io
 import os
 import random
-import re
 import sys
 import time
 from contextlib import ExitStack, chdir, contextmanager
 from email.message import Message
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -43,7 +41,7 @@ _NETWORK = {"fetch", "push", "ls-remote"}
 #: Commands that change nothing, and whose answer depends only on the repository.
 _READING = {
     *("cat-file", "check-ref-format", "config", "diff-tree", "for-each-ref", "log", "ls-tree"),
-    *("merge-base", "rev-list", "rev-parse", "var", "version"),
+    *("grep", "merge-base", "rev-list", "rev-parse", "var", "version"),
 }
 _WRITING = {
     "add",
@@ -52,10 +50,10 @@ _WRITING = {
     "commit-tree",
     "fetch",
     "merge",
+    "merge-tree",
     "update-ref",
     "write-tree",
 }
-_OBJECT_OR_OPTION = re.compile(r"\^?[0-9a-f]{40}(\^\{\w+\})?|-(?!-all|-stdin|-branches|-remotes).*")
 _OFFLINE = "fatal: unable to access 'https://git.invalid/': Could not resolve host: git.invalid"
 _REFUSED = "git@git.invalid: Permission denied (publickey).\nfatal: Could not read from remote"
 _FULL = "fatal: unable to write loose object file: No space left on device"
@@ -65,7 +63,6 @@ class Seams:
     def __init__(self, night):
         self.night, self.clock = night, night.clock
         self._real_git, self._real_flock = Git._run, fcntl.flock
-        self._facts = {}
         self._real_inspect = processes.inspect_process
 
     @contextmanager
@@ -172,16 +169,13 @@ class Seams:
             return self._real_git(git, argv, variables, stdin, timeout_s)
         machine, name = process.machine, _subcommand(argv)
         if name in _READING:
-            run = partial(self._real_git, git, argv, variables, stdin, timeout_s)
-            is_in_clone = git.folder == machine.clone
-            return self._remembered(machine, name, (*argv, stdin), run) if is_in_clone else run()
+            return self._real_git(git, argv, variables, stdin, timeout_s)
         is_network = name in _NETWORK and "origin" in argv
         self.clock.sleep(night.random.uniform(0.005, 0.5 if is_network else 0.05))
         if failure := self._git_failure(machine, name, argv, timeout_s, is_network=is_network):
             return Result(128, "", failure)
         # The key is scripted too: a signature would change nothing but the commit's id.
         result = self._real_git(git, [a for a in argv if a != "-S"], variables, stdin, timeout_s)
-        machine.answers.clear()
         if is_network and name == "push":
             night.push_rates.note(machine, argv, result)
         night.step(f"git {name}")
@@ -193,15 +187,6 @@ class Seams:
         ):
             night.log(machine.name, "the reply to a push is lost")
             return Result(128, "", "fatal: the remote end hung up unexpectedly")
-        return result
-
-    def _remembered(self, machine, name, question, run):
-        """Spare git the questions that it has answered, which would double a night's cost."""
-        result = self._facts.get(question) or machine.answers.get(question) or run()
-        words = question[question.index(name) + 1 : -1]
-        is_about_objects = result.code == 0 and all(map(_OBJECT_OR_OPTION.fullmatch, words))
-        is_lasting = name == "config" or (is_about_objects and name != "for-each-ref")
-        (self._facts if is_lasting else machine.answers)[question] = result
         return result
 
     def _git_failure(self, machine, name, argv, timeout_s, *, is_network):

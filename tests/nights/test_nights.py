@@ -97,6 +97,15 @@ def test_a_landing_under_another_check_without_its_flag_is_noticed(tmp_path, mon
 
 
 @pytest.mark.full
+def test_a_spare_that_keeps_ignored_files_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.git.spares._delete_untracked", lambda *_: None)
+    night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    night.reuse.is_drawn = True
+    with pytest.raises(Violation, match="a worktree has nothing of another task or check"):
+        night.run()
+
+
+@pytest.mark.full
 def test_a_lander_that_keeps_an_outdated_check_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("cli.worker.following.follow_in_lander", lambda *_: None)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)

@@ -141,10 +141,10 @@ def _modified(path: Path) -> int | None:
 
 def _state(files: list[Path]) -> Hashable:
     variables = [(name, os.environ[name]) for name in os.environ if name.startswith(_LOCATING)]
-    return *variables, *map(_content, files)
+    return *variables, *map(content, files)
 
 
-def _content(path: Path) -> bytes | None:
+def content(path: Path) -> bytes | None:
     with suppress(OSError):
         return path.read_bytes()
     return None

@@ -8,11 +8,12 @@ that would run one is confined too, or left to the user.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
 from mesh.core.errors import Unavailable
-from mesh.worker.git.process import NETWORK_S_MAX, Git
+from mesh.worker.git.process import NETWORK_S_MAX, Git, Result
 
 _KEYS: Final = r"filter\..*\.(clean|smudge|process)|core\.fsmonitor"
 #: What `git lfs install` sets, and git's own monitor.
@@ -22,15 +23,18 @@ _HARMLESS: Final = re.compile(
 )
 
 
-def scripts(git: Git, *, is_for_new: bool = False) -> list[str]:
+def scripts(
+    config: Callable[..., Result], *, is_for_new: bool = False, only_filters: bool = False
+) -> list[str]:
     """
-    Return the settings with which git may run a file of the repository.
+    Return the settings with which git may run a file of the repository; *config* runs `git config`.
 
     *is_for_new* means in a worktree that does not exist yet, and may include other settings files.
     """
     keys = rf"^({_KEYS}|includeif\..*)$" if is_for_new else f"^({_KEYS})$"
-    entries = git.run("config", "-z", "--get-regexp", keys).output.split("\0")[:-1]
-    return [entry.partition("\n")[0] for entry in entries if not _HARMLESS.fullmatch(entry)]
+    entries = config("-z", "--get-regexp", keys).output.split("\0")[:-1]
+    found = [entry.partition("\n")[0] for entry in entries if not _HARMLESS.fullmatch(entry)]
+    return [key for key in found if key.startswith("filter.") or not only_filters]
 
 
 def uses_lfs(git: Git, commit: str) -> bool:

@@ -17,10 +17,10 @@ from typing import Final
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import NotFound
-from mesh.worker.git import references
+from mesh.worker.git import references, spares
 from mesh.worker.git.preparation import THROWAWAY
 from mesh.worker.git.process import GitError, Result
-from mesh.worker.git.repository import WORKTREES, Busy, Repository
+from mesh.worker.git.repository import WORKTREES, Busy, Repository, line_of
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
@@ -29,6 +29,8 @@ from mesh.worker.watchdog import delete_folder
 #: The locks under which check folders are used: by turns, and by a writer that seeks conflicts.
 LANDING_LOCK: Final = "landing"
 CONFLICTS_LOCK: Final = "conflicts"
+#: The shelf beside a check folder. Build caches know that folder, so its files stay its own.
+CHECK_SHELF: Final = ".mesh-spare"
 _TASK: Final = re.compile(rf"[a-z2-7]{{{ID_CHARACTERS}}}")
 _ENDED: Final = ("done", "cancelled", "failed")
 
@@ -71,21 +73,25 @@ def checks_stem(repository: Repository) -> Path | None:
 
 def remove_checks(repository: Repository) -> None:
     """Remove the worktrees of checks that no longer run, except those that `mesh.keep` keeps."""
-    for _, folder in _registered(repository):
+    for _, folder in repository.registered():
         is_landers = _is_landers(folder) and not repository.setting("mesh.keep")
         is_throwaway = folder.parent.name.startswith(THROWAWAY)
         if is_landers or (is_throwaway and not Worktree(repository, folder).is_taken_over()):
             locks = (LANDING_LOCK, CONFLICTS_LOCK) if is_landers else (folder.parent.name,)
             with suppress(Busy), _holding(repository, *locks):
-                Worktree(repository, folder).remove()
+                own = folder.parent / CHECK_SHELF if is_landers else None
+                Worktree(repository, folder, own).remove()
                 with suppress(OSError):
                     folder.parent.rmdir()
+    spares.expire(spares.shelf_of(repository))
     # Git does not know a folder whose lander died before it added the worktree.
     stem = checks_stem(repository)
     for folder in stem.parent.glob(f"{stem.name}-*") if stem else ():
         if not repository.setting("mesh.keep"):
             with suppress(Busy), _holding(repository, LANDING_LOCK, CONFLICTS_LOCK):
-                delete_folder(folder)
+                shelf = folder / CHECK_SHELF
+                for path in set(folder.glob("*")) - {shelf} if spares.expire(shelf) else [folder]:
+                    delete_folder(path)
 
 
 @contextmanager
@@ -99,7 +105,7 @@ def _holding(repository: Repository, *locks: str) -> Iterator[None]:
 def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None:
     """Commit and remove the worktrees of tasks that have ended. *kept* collects those that stay."""
     top = (repository.top / WORKTREES).resolve()
-    folders = {*top.glob("*"), *(folder for _, folder in _registered(repository))}
+    folders = {*top.glob("*"), *(folder for _, folder in repository.registered())}
     names = {path.name.removesuffix(".removed") for path in folders if path.parent == top}
     for short in sorted(set(filter(_TASK.fullmatch, names)) - kept):
         if Worktree(repository, top / short).is_taken_over():
@@ -122,13 +128,6 @@ def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None
                 kept.add(short)
 
 
-def _registered(repository: Repository) -> Iterator[tuple[Path, Path]]:
-    """Yield each worktree's git directory and folder. Git cannot list them if one is damaged."""
-    for directory in sorted((repository.common / "worktrees").glob("*")):
-        if pointer := _read(directory / "gitdir"):
-            yield directory, (directory / pointer).resolve().parent
-
-
 def _is_landers(folder: Path) -> bool:
     return folder.parts[-4:-2] == ("worknode-mesh", "checks")
 
@@ -138,23 +137,16 @@ def _half_made(repository: Repository) -> list[Path]:
     top = (repository.top / WORKTREES).resolve()
     return [
         directory
-        for directory, folder in _registered(repository)
+        for directory, folder in repository.registered()
         if (
             (folder.parent == top and _TASK.fullmatch(folder.name))
             or folder.parent.name.startswith(THROWAWAY)
             or _is_landers(folder)
         )
-        and not (_read(directory / "commondir") and _read(directory / "HEAD").strip("0"))
+        and not (line_of(directory / "commondir") and line_of(directory / "HEAD").strip("0"))
     ]
 
 
 def _unregister_half_made(repository: Repository) -> None:
     for directory in _half_made(repository):
         delete_folder(directory)
-
-
-def _read(path: Path) -> str:
-    try:
-        return os.fsdecode(path.read_bytes()).strip("\0\n")
-    except (FileNotFoundError, NotADirectoryError):
-        return ""

@@ -111,6 +111,10 @@ class PrePush:
         return re.sub(r"^(https?://)[^/]*@", r"\1", url) or self.via
 
 
+def has_hook(repository: Repository) -> bool:
+    return _needs_running(repository.top / hooks.previous_folder(repository))
+
+
 def update_line(commit: str, branch: str, old: str | None) -> str:
     """Return the line by which git tells a pre-push hook about an update of *branch*."""
     return f"{commit} {commit} refs/heads/{branch} {old or '0' * len(commit)}"

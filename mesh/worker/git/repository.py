@@ -281,6 +281,12 @@ class Repository:
             found[Path(attributes["worktree"])] = attributes
         return found
 
+    def registered(self) -> Iterator[tuple[Path, Path]]:
+        """Yield each linked worktree's git directory and folder, even if git cannot list them."""
+        for directory in sorted((self.common / "worktrees").glob("*")):
+            if pointer := line_of(directory / "gitdir"):
+                yield directory, (directory / pointer).resolve().parent
+
     def checkout_of(self, branch: str) -> Path | None:
         """Return the worktree in which *branch* is checked out."""
         reference = f"refs/heads/{branch}"
@@ -327,3 +333,11 @@ class Repository:
                     finally:
                         path.unlink(missing_ok=True)
                     return
+
+
+def line_of(path: Path) -> str:
+    """Return one of git's files of a single line; empty if it is missing or was never written."""
+    try:
+        return os.fsdecode(path.read_bytes()).strip("\0\n")
+    except (FileNotFoundError, NotADirectoryError):
+        return ""

@@ -87,7 +87,8 @@ class TaskBranch:
             self.commit()
             self.stranded = None
             return
-        registered = self.repository.worktrees().get(worktree.folder, {})
+        listed = self.repository.worktrees() if worktree.is_registered() else {}
+        registered = listed.get(worktree.folder, {})
         if worktree.folder.exists():
             self.notes.append(f"Moved a stale folder to {worktree.set_aside()}.")
         head, tip = registered.get("HEAD", ""), self.tip()

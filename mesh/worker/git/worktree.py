@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
 import tempfile
@@ -13,12 +12,12 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from mesh.core import reflog
 from mesh.storage.agent_sessions import TAKEN_OVER
 from mesh.worker.confinement import is_confined
-from mesh.worker.git import filters
+from mesh.worker.git import filters, spares
 from mesh.worker.git.process import (
     MECHANICAL,
     NETWORK_S_MAX,
@@ -28,20 +27,30 @@ from mesh.worker.git.process import (
     is_commit_id,
     valid_unicode,
 )
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.repository import Repository, line_of
+from mesh.worker.watchdog import delete_folder
 
 #: File names in one message.
 _NAMES_MAX: Final = 20
 #: Paths per command line.
 _PATHS_MAX: Final = 500
+_FULL_CHECKOUT: Final = ("-c", "core.sparseCheckout=false", "-c", "core.logAllRefUpdates=true")
+#: In a worktree's git directory while its files and index are still those of a spare.
+_FILLING: Final = "mesh-filling"
 
 
 @frozen
 class Worktree:
-    """A linked git worktree, which may not exist yet. Callers must lock it."""
+    """
+    A linked git worktree, which may not exist yet. Callers must lock it.
+
+    Attributes:
+        shelf: Where it takes a spare from and leaves one, if not in the clone.
+    """
 
     repository: Repository
     folder: Path
+    shelf: Path | None = None
 
     @classmethod
     def named(cls, repository: Repository, name: str) -> Worktree:
@@ -50,6 +59,11 @@ class Worktree:
     @property
     def git(self) -> Git:
         return self.repository.git.inside(self.folder)
+
+    @property
+    def _spare(self) -> spares.Spare:
+        shelf = self.shelf or spares.shelf_of(self.repository)
+        return spares.Spare(self.repository, shelf, self.folder)
 
     def git_directory(self) -> Path | None:
         """Return the worktree's own git directory; None if it is not a worktree of this clone."""
@@ -61,10 +75,15 @@ class Worktree:
         is_ours = directory.parent == (self.repository.common / "worktrees").resolve()
         return directory if is_ours and (directory / "HEAD").exists() else None
 
+    def is_registered(self) -> bool:
+        return self.folder.resolve() in (folder for _, folder in self.repository.registered())
+
     def is_usable(self) -> bool:
         """Whether the worktree is fully checked out, which git shows by writing the index last."""
         directory = self.git_directory()
-        return directory is not None and (directory / "index").exists()
+        if directory is None or (directory / _FILLING).exists():
+            return False
+        return (directory / "index").exists()
 
     def is_half_made(self) -> bool:
         """Whether git was killed while it created the worktree, so that no command has run here."""
@@ -85,28 +104,39 @@ class Worktree:
 
         It has all files even if the user's checkout is sparse, and it keeps a reflog.
         """
-        settings = ("-c", "core.sparseCheckout=false", "-c", "core.logAllRefUpdates=true")
+        settings = (*MECHANICAL, *spares.STRICT, *_FULL_CHECKOUT)
         head = ("--detach",) if branch is None else ("-B", branch)
-        git, is_lfs = self.repository.git, False
+        repository, git, is_lfs = self.repository, self.repository.git, False
         # The checkout runs the filters, so then it is a step of its own, which is confined.
         is_filtered = is_confined() and (
-            (is_lfs := filters.uses_lfs(git, commit)) or bool(filters.scripts(git, is_for_new=True))
+            (is_lfs := filters.uses_lfs(git, commit))
+            or bool(filters.scripts(repository.config, is_for_new=True))
         )
-        options = ("--quiet", *head, *(("--no-checkout", "--lock") if is_filtered else ()))
+        commit = repository.resolve(commit) or commit
+        is_reused = self._spare.take(commit)
+        is_later = is_filtered or is_reused
+        options = ("--quiet", *head, *(("--no-checkout", "--lock") if is_later else ()))
         # Git fails if it reads the list of worktrees while another one is half created.
-        with self.repository.lock("worktrees"):
-            git(*MECHANICAL, *settings, "worktree", "add", *options, "--", str(self.folder), commit)
-        if not is_filtered:
-            return
-        try:
-            if is_lfs:
-                filters.fetch_lfs(git, commit)
-            self.git(*MECHANICAL, *settings, "reset", "--quiet", "--hard")
-        except BaseException:
-            self.remove()
-            raise
-        with self.repository.lock("worktrees"):
-            git("worktree", "unlock", "--", str(self.folder))
+        with repository.lock("worktrees"):
+            git(*settings, "worktree", "add", *options, "--", str(self.folder), commit)
+        directory = self.git_directory()
+        if directory is None:
+            raise GitError(f"{self.folder} is no longer a git worktree")
+        if is_later:
+            try:
+                if is_reused:
+                    (directory / _FILLING).touch()
+                    self._spare.fill(directory)
+                if is_lfs:
+                    filters.fetch_lfs(git, commit)
+                checkout = self.git if is_filtered else evolve(self.git, worktree=None)
+                checkout(*settings, "reset", "--quiet", "--hard")
+            except BaseException:
+                self.remove()
+                raise
+            (directory / _FILLING).unlink(missing_ok=True)
+            (directory / "locked").unlink(missing_ok=True)
+        self._spare.record(directory, commit)
 
     def switch(self, commit: str, branch: str | None = None) -> None:
         """Check out *commit* like `add`, ending any merge and discarding uncommitted changes."""
@@ -115,15 +145,17 @@ class Worktree:
             self.git(*MECHANICAL, "checkout", "--quiet", "--force", *head, commit, "--")
 
     def remove(self) -> None:
-        """Delete the worktree's directory with everything in it, and unregister it from git."""
+        """Unregister the worktree from git, and delete its folder except for what is a spare."""
         # A half-deleted worktree would look like one in which the agent has deleted files.
         trash = self.folder.with_name(f"{self.folder.name}.removed")
-        _delete(trash)
+        delete_folder(trash)
         if self.folder.exists():
             self.folder.rename(trash)
-        with self.repository.lock("worktrees"):
-            self.repository.git.run("worktree", "remove", "-f", "-f", "--", str(self.folder))
-        _delete(trash)
+        if self.is_registered():
+            with self.repository.lock("worktrees"):
+                self.repository.git.run("worktree", "remove", "-f", "-f", "--", str(self.folder))
+        self._spare.keep(trash)
+        delete_folder(trash)
 
     def set_aside(self) -> Path:
         """Rename a folder that is not a usable worktree; return its new path."""
@@ -145,7 +177,7 @@ class Worktree:
 
     def _head(self) -> str:
         directory = self.git_directory()
-        return os.fsdecode((directory / "HEAD").read_bytes()).strip() if directory else ""
+        return line_of(directory / "HEAD") if directory else ""
 
     def merging(self) -> list[str]:
         """Return the commit of the merge that is in progress, if any."""
@@ -255,18 +287,3 @@ def search(
 def name_files(paths: Sequence[str]) -> str:
     more = f" and {len(paths) - _NAMES_MAX} more" if len(paths) > _NAMES_MAX else ""
     return valid_unicode(", ".join(paths[:_NAMES_MAX])) + more
-
-
-def _delete(folder: Path) -> None:
-    """Delete what can be deleted, even in read-only folders such as Go's module cache."""
-    shutil.rmtree(folder, ignore_errors=True)
-    if not folder.exists() or folder.is_symlink():
-        return
-    with suppress(OSError):
-        folder.chmod(0o700)
-    for parent, names, _ in os.walk(folder):
-        for child in (Path(parent, name) for name in names):
-            if not child.is_symlink():
-                with suppress(OSError):
-                    child.chmod(0o700)
-    shutil.rmtree(folder, ignore_errors=True)

@@ -10,7 +10,10 @@ from typing import Final
 from attrs import define, evolve
 
 from mesh.worker import own_code
-from mesh.worker.git.leftovers import checks_stem
+from mesh.worker.git import pre_push, spares
+from mesh.worker.git.answers import content
+from mesh.worker.git.leftovers import CHECK_SHELF, checks_stem
+from mesh.worker.git.merge_tree import merged_tree
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
@@ -23,9 +26,9 @@ from mesh.worker.shell import Shell, ShellResult
 _SCAFFOLDING: Final = ("--no-ff", "--commit", "--no-squash", "--no-gpg-sign")
 
 
-def check_folder(repository: Repository, job: int) -> Path:
+def check_worktree(repository: Repository, job: int) -> Worktree:
     """
-    Return where a lander's *job* has its worktree.
+    Return the worktree of a lander's *job*.
 
     The path is stable, since build caches are keyed by it. It is outside the checkout, since tools
     search parent folders for modules and settings.
@@ -34,8 +37,9 @@ def check_folder(repository: Repository, job: int) -> Path:
         if (stem := checks_stem(repository)) is not None:
             folder = Path(f"{stem}-{job}")
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            return folder / repository.top.name
-    return Path(tempfile.mkdtemp(prefix="mesh-check-")).resolve() / repository.top.name
+            return Worktree(repository, folder / repository.top.name, folder / CHECK_SHELF)
+    folder = Path(tempfile.mkdtemp(prefix="mesh-check-")).resolve()
+    return Worktree(repository, folder / repository.top.name)
 
 
 @define
@@ -62,6 +66,11 @@ class Merger:
 
     def merge(self, base: str, commit: str) -> str | list[str]:
         """Return a merge of *commit* onto *base*, or the files that conflict."""
+        repository = self.worktree.repository
+        if repository.contains(base, commit):
+            return base
+        if (tree := merged_tree(repository, base, commit)) is not None:
+            return repository.git("commit-tree", tree, "-p", base, "-p", commit, "-m", "Merge")
         self._switch(base)
         options = (*_SCAFFOLDING, "--no-verify-signatures")
         return self.worktree.merge(commit, "Merge", *options) or self.worktree.head()
@@ -102,8 +111,10 @@ class Merger:
                 f"the disk of {folder} is full", hint="free some space on the lander's machine"
             )
 
-    def open_for_push(self, commit: str) -> Worktree:
-        """Check out exactly *commit* for the pre-push hook, with what the set-up installed."""
+    def open_for_push(self, commit: str) -> Worktree | None:
+        """Check out exactly *commit* for any pre-push hook, with what the set-up installed."""
+        if not pre_push.has_hook(self.worktree.repository):
+            return None
         if self._prepared == self.tree_of(commit):
             self._switch(commit)
         else:
@@ -127,10 +138,23 @@ class Merger:
         cleaning = ("clean", "-ffdq", *(["-x"] if is_clean else []))
         if not (
             worktree.is_usable()
-            and not (is_clean and (worktree.folder / ".gitmodules").exists())
+            and not (is_clean and self._needs_new_worktree())
             and git.succeeds(*MECHANICAL, "checkout", "--quiet", "--force", "--detach", commit)
             and git.succeeds(*cleaning, *(f"--exclude={pattern}" for pattern in self.keep))
         ):
             worktree.remove()
             worktree.add(commit)
             self._prepared = None
+
+    def _needs_new_worktree(self) -> bool:
+        """Whether a check gets a new git directory, so that it inherits no flag or setting."""
+        worktree, directory = self.worktree, self.worktree.git_directory()
+        if not self.keep and spares.is_enabled(worktree.repository):
+            return True
+        assert directory is not None
+        inherited = content(worktree.repository.common / "config.worktree")
+        return (
+            (worktree.folder / ".gitmodules").exists()
+            or content(directory / "config.worktree") not in {None, inherited}
+            or any(entry[0] != "H" for entry in worktree.git.paths("ls-files", "-v"))
+        )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from attrs import define, evolve
@@ -147,7 +148,7 @@ class RoleHolder:
             repository.git(*MECHANICAL, "update-ref", reference, tip, local or "")
             return None
         git = evolve(repository.git.inside(checkout), worktree=None)
-        if is_confined() and (scripts := filters.scripts(git)):
+        if is_confined() and (scripts := filters.scripts(partial(git.run, "config"))):
             return (
                 f"{checkout} was left alone, since git would run {scripts[0]} unconfined on what "
                 f"tasks wrote; to update it: git merge --ff-only mesh/{branch}"

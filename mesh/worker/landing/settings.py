@@ -17,11 +17,10 @@ from mesh.worker.git.remote import DEFAULT_REMOTE
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.transports import open_remote
 from mesh.worker.git.workspace import GitWorkspace
-from mesh.worker.git.worktree import Worktree
 from mesh.worker.landing.early_check import EarlyCheck
 from mesh.worker.landing.job import LandingJob
 from mesh.worker.landing.lander import Lander
-from mesh.worker.landing.merge import Merger, check_folder
+from mesh.worker.landing.merge import Merger, check_worktree
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.landing.target import TargetBranch
 from mesh.worker.protocols import Workspace
@@ -38,8 +37,7 @@ def mergers(
     keep = tuple(filter(None, repository.setting("mesh.keep")))
 
     def open_merger(job: int) -> Merger:
-        worktree = Worktree(repository, check_folder(repository, job))
-        return Merger(worktree, shell, check, setup, keep)
+        return Merger(check_worktree(repository, job), shell, check, setup, keep)
 
     return open_merger
 

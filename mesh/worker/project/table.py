@@ -122,6 +122,11 @@ _LANDING: Final = (
         option=False,
     ),
     Setting(
+        "reuse-worktrees", Kind.FLAG, Change.ACCEPT, Group.LANDING,
+        "With 1,000 files or more, make new worktrees from the files of earlier ones.",
+        option=False, default=True,
+    ),
+    Setting(
         "copy", Kind.SET, Change.ASK, Group.LANDING,
         "Copy these uncommitted files, such as .env, into tasks' worktrees.",
         option=False, validate=validation.inner_path,

@@ -252,7 +252,7 @@ def _is_plumbing(folder: Path, arguments: Sequence[str]) -> bool:
     name = subcommand(arguments)
     if name == "write-tree":
         # It saves the index, for which git filters the files that are as new as the index.
-        return not filters.scripts(Git(folder))
+        return not filters.scripts(partial(Git(folder).run, "config"))
     return name in _PLUMBING or (name == "diff-index" and "--cached" in arguments)
 
 
