@@ -24,7 +24,7 @@ from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import Obstacle
 
 WINDOW_S: Final = 60.0
-#: The rate that GitHub recommends for a repository, in "Repository limits".
+#: The rate that GitHub recommends for a repository.
 GITHUB_PUSHES_MAX: Final = 6
 _POLL_S: Final = 0.5
 #: An address on github.com, or under an SSH alias of the usual form, such as `github.com-work`.
