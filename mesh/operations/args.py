@@ -656,6 +656,7 @@ class LandingQueueArgs(TypedDict):
     under: str | None
     claimed: bool
     stopped: bool
+    limit: int | None
 
 
 class LandingReceiptArgs(TypedDict):
@@ -726,6 +727,15 @@ class LandingWaitArgs(TypedDict):
     message: str
     hint: str
     needs_person: bool
+
+
+class LandingWatchArgs(TypedDict):
+    branch: str
+    repository: str | None
+    via: str | None
+    instead_of: str | None
+    under: str | None
+    seconds: float
 
 
 class LeaveArgs(TypedDict):

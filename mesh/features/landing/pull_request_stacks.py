@@ -8,7 +8,8 @@ pull requests form a single line down to the target.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypedDict
+from functools import reduce
+from typing import NamedTuple, TypedDict
 
 from capability.ids import WorknodeId
 from crdt.classes import define, field
@@ -46,7 +47,7 @@ class Place(TypedDict):
 
     Attributes:
         after: The prerequisites that must land first.
-        lower: Their work and that of theirs, from the bottom.
+        lower: Their work and that of theirs, from the bottom. See also `Stacks.outline`.
         is_ready: That is one line of pull requests, each with its task's current delivery.
         floors: Commits whose history is not the task's work, though its pull request may have it.
     """
@@ -66,28 +67,75 @@ class _Task:
     is_ready: bool
 
 
+class _Pile(NamedTuple):
+    """The two ends of some work, and whether it is one line of current pull requests."""
+
+    bottom: Lower | None = None
+    top: Lower | None = None
+    is_line: bool = True
+
+    def under(self, task: _Task) -> _Pile:
+        """Return this pile with the work of *task* on top."""
+        if task.work is None:
+            return self
+        fits = task.is_ready and task.stacked_on == (self.top["id"] if self.top else None)
+        return _Pile(self.bottom or task.work, task.work, self.is_line and fits)
+
+
 @define
 class Stacks:
     """Answers for one operation, and reads each task once."""
 
     context: Context
     _tasks: dict[WorknodeId, _Task] = field(factory=dict)
+    _piles: dict[WorknodeId, _Pile] = field(factory=dict)
 
     def place(self, task_id: WorknodeId) -> Place:
-        after = self._task(task_id).after
-        lower = [task for task in self._below(task_id, after) if task.work]
-        works = [task.work for task in lower if task.work]
-        bases = [None, *(work["id"] for work in works)]
-        is_line = all(
-            task.is_ready and task.stacked_on == base
-            for task, base in zip(lower, bases, strict=False)
-        )
+        """Cost: O(the work below)."""
+        return self._place(task_id, [task.work for task in self._below(task_id) if task.work])
+
+    def outline(self, task_id: WorknodeId) -> Place:
+        """
+        Like `place`, but `lower` has only its two ends and the base of the task's pull request.
+
+        So the outlines of a whole stack are linear in its depth.
+        """
+        pile, record = self._pile(task_id), record_of(self.context.node.replica, task_id)
+        lower = [pile.bottom, pile.top]
+        if record and pile.top and pile.top["branch"] != record["base"]:
+            works = (task.work for task in self._below(task_id))
+            lower[1:1] = [work for work in works if work and work["branch"] == record["base"]]
+        return self._place(task_id, list({work["id"]: work for work in lower if work}.values()))
+
+    def is_ready(self, task_id: WorknodeId) -> bool:
+        """Return the `is_ready` of the task's `Place`."""
+        pile = self._pile(task_id)
+        return pile.top is not None and pile.is_line
+
+    def _place(self, task_id: WorknodeId, lower: list[Lower]) -> Place:
         return {
-            "after": list(map(id_text, after)),
-            "lower": works,
-            "is_ready": bool(lower) and is_line,
+            "after": list(map(id_text, self._task(task_id).after)),
+            "lower": lower,
+            "is_ready": self.is_ready(task_id),
             "floors": self.floors(task_id),
         }
+
+    def _pile(self, top: WorknodeId) -> _Pile:
+        """Return what is below a task. Along a chain, each pile is made from the one before."""
+        chain: dict[WorknodeId, WorknodeId] = {}
+        task = top
+        while task not in self._piles:
+            after = self._task(task).after
+            if task in chain:  # In a cycle, no pile contains that of another task.
+                chain, task = {}, top
+            elif len(after) == 1:
+                chain[task] = after[0]
+                task = after[0]
+                continue
+            self._piles[task] = reduce(_Pile.under, self._below(task), _Pile())
+        for task, below in reversed(chain.items()):
+            self._piles[task] = self._piles[below].under(self._task(below))
+        return self._piles[top]
 
     def to_build_on(self, task_id: WorknodeId, after: list[str]) -> Place | None:
         """Return the place of a task that starts; None if no stacked pull request is involved."""
@@ -106,9 +154,9 @@ class Stacks:
         store = self.context.node.replica.store
         return [it for it in map(id_bytes, dict.fromkeys(tasks)) if it and store.exists(it)]
 
-    def _below(self, top: WorknodeId, after: list[WorknodeId]) -> list[_Task]:
-        """Return all that *after* leads to, each task after its own prerequisites."""
-        ordered, seen, todo = [], {top}, [(task, False) for task in after]
+    def _below(self, top: WorknodeId) -> list[_Task]:
+        """Return all that is below *top*, each task after its own prerequisites."""
+        ordered, seen, todo = [], {top}, [(task, False) for task in self._task(top).after]
         while todo:
             task, is_due = todo.pop()
             if is_due:

@@ -146,7 +146,7 @@ def _task(stacks: Stacks, task_id: WorknodeId, *, is_archived: bool) -> ForgeTas
         "pull_request": record_of(replica, task_id),
         "issue": issue_of(replica, task_id),
         "wait": wait_of(context, task_id),
-        "place": stacks.place(task_id),
+        "place": stacks.outline(task_id),
         "landing": landing_of(replica, task_id),
     }
 

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from typing import Final
 
 import trio
@@ -23,7 +24,8 @@ from mesh.features.agents.claim_views import (
 from mesh.features.landing import corrections, presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
 from mesh.features.landing.pull_request_stacks import Lower, Stacks
-from mesh.features.landing.pull_requests import is_empty, is_proposed, pull_request_of, record_of
+from mesh.features.landing.pull_requests import is_empty, is_proposed, record_of
+from mesh.features.landing.queue_index import Lane, QueueIndex, lane_of
 from mesh.features.landing.receipts import receipt_write, receipts_of
 from mesh.features.landing.records import (
     COMMITS,
@@ -59,7 +61,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.storage import spool
-from mesh.worknode.delivery import DELIVERED, Delivery
+from mesh.worknode.delivery import DELIVERED
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
@@ -98,57 +100,64 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
 
 
 async def list_(context: Context, args: LandingQueueArgs) -> list[QueuedDelivery]:
-    replica, backlog = context.node.replica, context.node.tasks
+    """Cost: O(the answer, and the deliveries ahead of its last one that are not the caller's)."""
+    replica = context.node.replica
     under = resolve(replica, args["under"]) if args["under"] else replica.store.root
     presence.note_poll(context, args, under)
-    queued: list[tuple[tuple[int, ...], WorknodeId, Target, Delivery]] = []
-    is_stopped, stacks = args["stopped"], Stacks(context)
-    tasks = await stops.with_receipts(context) if is_stopped else backlog.parked(Stage.LANDING)
-    if args["claimed"]:
-        tasks = [task_id for task_id in tasks if lander_claim(context, task_id)]
-    for task_id in filter(context.can_see, tasks):
-        target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
-        if target is None or delivery is None or under not in lineage(replica.store, task_id):
-            continue
-        if (
-            target["branch"] in {args["branch"], args["instead_of"]}
-            and (target["via"] == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
-            and is_same_repository(target["repository"], args["repository"])
-            and (is_stopped or backlog.suspension(task_id) is None)
-            and _is_for_lander(stacks, task_id, target, delivery, args)
-        ):
-            # In the order of their claims, a later urgent task spoils no prediction.
-            claim = lander_claim(context, task_id)
-            rank = (0, claim.hlc) if claim else (1, backlog.priority(task_id), delivery.hlc)
-            queued.append((rank, task_id, target, delivery))
-    queued.sort(key=lambda entry: entry[:2])
-    found = [_queued(context, *entry[1:]) for entry in queued[:QUEUE_MAX]]
-    for (_, task_id, *_), listed in zip(queued, found, strict=False):
+    stacks = Stacks(context)
+    stopped = await stops.with_receipts(context) if args["stopped"] else None
+    found = []
+    for task_id in islice(_in_order(stacks, args, under, stopped), QUEUE_MAX):
+        found.append(listed := _queued(context, task_id))
         if args["pull_request"] and listed["after"]:
             listed["after"], listed["below"] = [], stacks.place(task_id)["lower"]
     return found
 
 
-def _is_for_lander(
-    stacks: Stacks,
-    task_id: WorknodeId,
-    target: Target,
-    delivery: Delivery,
-    args: LandingQueueArgs,
-) -> bool:
-    """Return whether a delivery needs the caller's kind of lander: one that pushes, or a writer."""
-    replica = stacks.context.node.replica
-    if args["pull_request"]:
-        return _is_for_writer(stacks, task_id, delivery, args["stacks"])
-    # A released worker drops the mark when it works on feedback.
-    is_marked = target["pull_request"] or pull_request_of(replica, task_id) is not None
-    return not is_marked or target["branch"] == args["instead_of"]
+def _in_order(
+    stacks: Stacks, args: LandingQueueArgs, under: WorknodeId, stopped: list[WorknodeId] | None
+) -> Iterator[WorknodeId]:
+    context, node = stacks.context, stacks.context.node
+
+    def is_callers(lane: Lane | None) -> bool:
+        """Return whether the caller's kind of lander takes these: one that pushes, or a writer."""
+        return (
+            lane is not None
+            and lane.branch in {args["branch"], args["instead_of"]}
+            and (lane.via == role.VIA_MESH) == (args["via"] == role.VIA_MESH)
+            and is_same_repository(lane.repository, args["repository"])
+            and (
+                not lane.is_settled
+                if args["pull_request"]
+                else not lane.is_marked or lane.branch == args["instead_of"]
+            )
+        )
+
+    def is_listed(task_id: WorknodeId) -> bool:
+        return (
+            context.can_see(task_id)
+            and under in lineage(node.replica.store, task_id)
+            and (not args["pull_request"] or _is_for_writer(stacks, task_id, args["stacks"]))
+        )
+
+    if stopped is not None:
+        yield from (t for t in stopped if is_callers(lane_of(node.replica, t)) and is_listed(t))
+        return
+    index = QueueIndex.of(node)
+    claims = {t: c.hlc for t in index.claimed(is_callers) if (c := lander_claim(context, t))}
+    # In the order of their claims, a later urgent task spoils no prediction.
+    for task_id in sorted(claims, key=claims.__getitem__):
+        if node.tasks.suspension(task_id) is None and is_listed(task_id):
+            yield task_id
+    if not args["claimed"]:
+        unclaimed = (task_id for task_id in index.ranked(is_callers) if task_id not in claims)
+        yield from islice(filter(is_listed, unclaimed), args["limit"])
 
 
-def _is_for_writer(
-    stacks: Stacks, task_id: WorknodeId, delivery: Delivery, mode: str | None
-) -> bool:
+def _is_for_writer(stacks: Stacks, task_id: WorknodeId, mode: str | None) -> bool:
     replica = stacks.context.node.replica
+    delivery = current_delivery(replica, task_id)
+    assert delivery is not None
     record = record_of(replica, task_id)
     is_stacked = record is not None and record["is_stacked"]
     if is_stacked and mode is None:
@@ -159,15 +168,13 @@ def _is_for_writer(
     if not delivered_change(stacks.context, task_id, delivery)["after"]:
         return True
     may_stack = is_stacked or (record is None and mode == "open")
-    return (
-        may_stack and not is_empty(replica, task_id, delivery) and stacks.place(task_id)["is_ready"]
-    )
+    return may_stack and not is_empty(replica, task_id, delivery) and stacks.is_ready(task_id)
 
 
-def _queued(
-    context: Context, task_id: WorknodeId, target: Target, delivery: Delivery
-) -> QueuedDelivery:
+def _queued(context: Context, task_id: WorknodeId) -> QueuedDelivery:
     replica = context.node.replica
+    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
+    assert target is not None and delivery is not None
     claim = lander_claim(context, task_id)
     return {
         **reference(replica, task_id),

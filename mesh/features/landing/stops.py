@@ -21,6 +21,7 @@ from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, latest_ended
+from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import Target, target_of
 from mesh.features.policy.objections import Objection, is_approved_by_person, objections_to
@@ -120,7 +121,7 @@ async def with_receipts(context: Context) -> list[WorknodeId]:
     node, is_cancelled = context.node, Where(f"state = {State.CANCELLED}")
     index, root = await current_index(node), node.replica.store.root
     _, cancelled = await latest_ended(index, root, is_cancelled, CANCELLED_MAX)
-    suspended = filter(node.tasks.suspension, node.tasks.parked(Stage.LANDING))
+    suspended = QueueIndex.of(node).suspended()
     stopped = dict.fromkeys([*suspended, *(task for _, task in cancelled)])
     return [task for task in stopped if receipts_of(node.replica, task)]
 

@@ -22,6 +22,7 @@ from mesh.features.landing.delivered import delivered_change
 from mesh.features.landing.forge_writer import writing_nodes
 from mesh.features.landing.presence import Presence, presences, publishes
 from mesh.features.landing.pull_requests import describe, is_proposed, record_of
+from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.records import Target, mapping_at, target_of, text_in
 from mesh.features.landing.role import has_lander
 from mesh.features.landing.target_state import target_state
@@ -225,7 +226,7 @@ def _claimants(context: Context, target: Target) -> list[NodeKey]:
     now_ms = node.now().wall_ms
     if abs(now_ms - sightings.looked_ms) >= min(1_000, NO_LANDER_MS):
         sightings.looked_ms = now_ms
-        for task in node.tasks.parked(Stage.LANDING):
+        for task in QueueIndex.of(node).claimed():
             if (claim := lander_claim(context, task)) and (other := target_of(node.replica, task)):
                 author = node.replica.author_of(claim.at)
                 sightings.seen_ms.setdefault(other["branch"], {})[author] = now_ms

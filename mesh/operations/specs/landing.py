@@ -43,6 +43,13 @@ _PROCESS: Final = Argument(
         "returns to the queue of work to be merged."
     ),
 )
+_SELECTION: Final = (
+    _BRANCH,
+    _REPOSITORY,
+    _VIA,
+    _text("instead_of", "Include the tasks for this other branch."),
+    _text("under", "Include only the tasks in this subtree."),
+)
 _ROLE: Final = (_REPOSITORY._replace(required=True), _BRANCH)
 _FILE: Final = _text(
     "file",
@@ -183,11 +190,7 @@ _STEPS: Final = (
         "reverts:due",
         "List the reverts for a branch whose first commit a lander has yet to make.",
         "a list of `id, short, title, original`",
-        _BRANCH,
-        _REPOSITORY,
-        _VIA,
-        _text("instead_of", "Also list those for this other branch."),
-        _text("under", "List only those in this subtree."),
+        *_SELECTION,
     ),
     _read(
         "change_check",
@@ -228,6 +231,22 @@ _STEPS: Final = (
         ),
         _flag("claimed", "List only the deliveries that a lander has claimed."),
         _flag("stopped", "List instead the cancelled or paused deliveries that have a receipt."),
+        Argument("limit", "int", least=1, help="List at most this many unclaimed deliveries."),
+    ),
+    Operation(
+        "landing_watch",
+        f"{_PACKAGE}.queue_watch:watch",
+        (
+            *_SELECTION,
+            Argument(
+                "seconds", "number", default=60.0, least=0, most=300, help="How long to watch."
+            ),
+        ),
+        "Stream an item at once, and whenever a branch's queue, reverts or lander may differ.",
+        answer="`changes`",
+        effect="read",
+        is_long_poll=True,
+        is_command=False,
     ),
     _write(
         "landing_claim",

@@ -1,0 +1,196 @@
+"""
+The deliveries that wait to land, kept in order as they change, so that no read visits them all.
+
+Only what follows from a task and its ancestors is indexed. Whatever depends on time, on the caller
+or on other tasks is decided when a delivery is read.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, insort
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from heapq import merge
+from typing import NamedTuple
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.landing.pull_requests import is_proposed, record_of
+from mesh.features.landing.records import target_of
+from mesh.node.node import Node
+from mesh.replica.replica import Replica
+from mesh.worknode.cancellation import CANCELLED
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
+
+#: A delivery's priority, its timestamp and its task.
+Rank = tuple[int, int, WorknodeId]
+
+
+class Lane(NamedTuple):
+    """
+    Deliveries that the same landers take.
+
+    Attributes:
+        is_marked: They land by pull requests.
+        is_settled: Each is in a pull request that is not stacked, so a writer has no turn at it.
+    """
+
+    branch: str
+    via: str | None
+    repository: str | None
+    is_marked: bool
+    is_settled: bool
+
+
+def lane_of(replica: Replica, task: WorknodeId) -> Lane | None:
+    """Return None unless the task has a delivery with a target."""
+    target, delivery = target_of(replica, task), current_delivery(replica, task)
+    if target is None or delivery is None:
+        return None
+    record = record_of(replica, task)
+    is_single = record is not None and not record["is_stacked"]
+    return Lane(
+        target["branch"],
+        target["via"],
+        target["repository"],
+        # A released worker drops the mark when it works on feedback.
+        is_marked=target["pull_request"] or record is not None,
+        is_settled=is_single and is_proposed(replica, task, delivery),
+    )
+
+
+class _Entry(NamedTuple):
+    #: None if it is archived, or is no valid delivery.
+    lane: Lane | None
+    rank: Rank
+    #: Its ancestors and its open prerequisites.
+    related: tuple[WorknodeId, ...]
+
+
+@define(eq=False)
+class QueueIndex:
+    """
+    One node's index of the tasks in the stage `landing`.
+
+    Attributes:
+        changes: Counts, by branch, the changes that may concern its landers. The key None counts
+            those that may concern any.
+    """
+
+    changes: Counter[str | None] = field(factory=Counter)
+    _node: Node = field(init=False)
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+    _entries: dict[WorknodeId, _Entry] = field(factory=dict)
+    _lanes: dict[Lane, list[Rank]] = field(factory=dict)
+    _claimed: set[WorknodeId] = field(factory=set)
+    _suspended: set[WorknodeId] = field(factory=set)
+    #: How many entries each item is related to, and what it passed on to them when they were read.
+    _related: Counter[WorknodeId] = field(factory=Counter)
+    _passed_on: dict[WorknodeId, object] = field(factory=dict)
+
+    @staticmethod
+    def of(node: Node) -> QueueIndex:
+        """Return the node's index, up to date. Cost: O(items changed since the last call)."""
+        index = node.services.get(QueueIndex)
+        index.refresh(node)
+        return index
+
+    def ranked(self, accepts: Callable[[Lane], bool]) -> Iterator[WorknodeId]:
+        """Yield the deliveries that may land, by priority and age. Do not await meanwhile."""
+        ranks = merge(*(order for lane, order in self._lanes.items() if accepts(lane)))
+        return self._waiting(task for _, _, task in ranks)
+
+    def claimed(self, accepts: Callable[[Lane], bool] = bool) -> list[WorknodeId]:
+        """Return the deliveries that have a claim, even an expired one, suspended or not."""
+        tasks = self._waiting(sorted(self._claimed))
+        return [task for task in tasks if (lane := self._entries[task].lane) and accepts(lane)]
+
+    def suspended(self) -> list[WorknodeId]:
+        """Return the deliveries that are paused, or below an item that is paused or cancelled."""
+        return list(self._waiting(sorted(self._suspended)))
+
+    def _waiting(self, tasks: Iterable[WorknodeId]) -> Iterator[WorknodeId]:
+        for task in tasks:
+            if self._is_parked(task):
+                yield task
+            else:
+                # It has ended and was evicted since the last refresh, which hides the change.
+                self._changed.add(task)
+
+    def _is_parked(self, task: WorknodeId) -> bool:
+        row = self._node.tasks.indexed_row(task)
+        return row is not None and row.parked is Stage.LANDING
+
+    def refresh(self, node: Node) -> None:
+        self._node, store = node, node.replica.store
+        node.tasks.refresh()
+        if self._store is not store:
+            self._store, self._changed = store, store.follow_rarely()
+            self._changed.update(self._entries, store.unfinished())
+            self.changes[None] += 1
+        if not self._changed:
+            return
+        changed = set(self._changed)
+        self._changed.clear()
+        if not self._related.keys().isdisjoint(changed):
+            self.changes[None] += 1
+            above = changed & self._passed_on.keys()
+            if any(self._passed_on[item] != self._passes_on(item) for item in above):
+                self._passed_on.clear()
+                changed.update(self._entries)
+        try:
+            for task in changed:
+                self._remove(task)
+                if self._is_parked(task):
+                    self._add(task)
+        except BaseException:
+            self._changed |= changed
+            raise
+
+    def _passes_on(self, item: WorknodeId) -> object:
+        backlog = self._node.tasks
+        row = backlog.row(item)
+        return backlog.parent(item), row and (row.is_paused, row.status == CANCELLED, row.needs)
+
+    def _add(self, task: WorknodeId) -> None:
+        node, backlog = self._node, self._node.tasks
+        replica, delivery = node.replica, current_delivery(node.replica, task)
+        rank = backlog.priority(task), delivery.hlc if delivery else 0, task
+        above = tuple(ancestors_of(replica.store, task))
+        related = (*above, *backlog.prerequisites(task))
+        is_in_tree = backlog.stage(task, node.now().wall_ms) is Stage.LANDING
+        if (lane := lane_of(replica, task) if is_in_tree else None) is not None:
+            self.changes[lane.branch] += 1
+            if backlog.current_claim(task) is not None:
+                self._claimed.add(task)
+            if backlog.suspension(task) is not None:
+                self._suspended.add(task)
+            else:
+                insort(self._lanes.setdefault(lane, []), rank)
+        self._entries[task] = _Entry(lane, rank, related)
+        self._related.update(related)
+        for item in above:
+            if item not in self._passed_on:
+                self._passed_on[item] = self._passes_on(item)
+
+    def _remove(self, task: WorknodeId) -> None:
+        if (entry := self._entries.pop(task, None)) is None:
+            return
+        if (lane := entry.lane) is not None:
+            self.changes[lane.branch] += 1
+            if task not in self._suspended:
+                order = self._lanes[lane]
+                del order[bisect_left(order, entry.rank)]
+                if not order:
+                    del self._lanes[lane]
+        self._claimed.discard(task)
+        self._suspended.discard(task)
+        for item in entry.related:
+            self._related[item] -= 1
+            if not self._related[item]:
+                del self._related[item]
+                self._passed_on.pop(item, None)
