@@ -116,7 +116,7 @@ def land(
     ):
         lander = settings.lander(repository, shell, under=under, instead_of=instead_of)
         writer = start_writer(forge, connection, lander, needs_token=True) if forge else None
-        lander.queue(connection)  # Report a mistake in an option before taking the role.
+        lander.head(connection)  # Report a mistake in an option before taking the role.
         start_lander(connection, lander, watch=watch)
         connection.clock.start(connection.keep_sending_uploads)
         holder = None

@@ -67,7 +67,7 @@ def _stay_awake(
             return True
         return lander is not None and bool(
             lander.route.is_expecting
-            or connection.call_once("landing_queue", lander.target.selection)
+            or connection.call_once("landing_queue", {**lander.target.selection, "limit": 1})
         )
 
     if clone_settings().value("keep-awake"):

@@ -17,7 +17,11 @@ Send = Callable[[str, Mapping[str, Any]], Any]
 
 _POLL_S: Final = 1.0
 #: The argument of an operation that nodes before 0.4.0 refuse, and that a worker can do without.
-DISPENSABLE: Final = {"change_begin": "command", "landing_receipt": "project_check"}
+DISPENSABLE: Final = {
+    "change_begin": "command",
+    "landing_queue": "limit",
+    "landing_receipt": "project_check",
+}
 
 
 def _claim(send: Send, arguments: Mapping[str, Any]) -> dict[str, Any]:

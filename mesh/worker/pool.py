@@ -13,10 +13,10 @@ _T = TypeVar("_T")
 
 
 class Pool:
-    """Gives each function a thread. The caller limits their number."""
+    """Gives each function a thread, which then calls *on_end*. The caller limits their number."""
 
-    def __init__(self, clock: Clock) -> None:
-        self._clock, self._has_ended = clock, clock.event()
+    def __init__(self, clock: Clock, on_end: Callable[[], None]) -> None:
+        self._clock, self._on_end = clock, on_end
         self._threads: list[threading.Thread] = []
 
     def submit(self, function: Callable[[], _T]) -> Future[_T]:
@@ -27,15 +27,10 @@ class Pool:
                 future.set_result(function())
             except BaseException as error:  # noqa: BLE001 - the future raises it
                 future.set_exception(error)
-            self._has_ended.set()
+            self._on_end()
 
         self._threads = [*filter(lambda it: it.is_alive(), self._threads), self._clock.start(run)]
         return future
-
-    def wait(self, timeout_s: float) -> None:
-        """Wait until a function has ended since the last call, or for *timeout_s*."""
-        self._has_ended.wait(timeout_s)
-        self._has_ended.clear()
 
     def close(self) -> None:
         """Wait for all functions."""

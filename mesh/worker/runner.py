@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 #: How long one call waits in the node.
 _WAIT_S: Final = 300.0
-#: How often the lander looks at the queue, and a waiting job with `--until-empty` checks back.
+#: How often a waiting job with `--until-empty` checks back.
 _IDLE_S: Final = 2.0
 _TICK_S: Final = 0.2
 #: How long a shutdown waits for idle jobs, and for the lander.
@@ -102,11 +102,9 @@ class Worker:
     #: Tasks that this worker passes over, each until a monotonic time.
     _skipped: dict[str, float] = field(factory=dict)
     _landing_lock: threading.Lock = field(init=False)
-    _attempt_ended: threading.Event = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._closing, self._attempt_ended = self._clock.event(), self._clock.event()
-        self._landing_lock = self._clock.lock()
+        self._closing, self._landing_lock = self._clock.event(), self._clock.lock()
 
     @property
     def _clock(self) -> Clock:
@@ -350,7 +348,8 @@ class Worker:
         self._announce(sender, is_sent=sender.run(), began_s=began_s)
         if is_open != was_open and self.failure is None:
             job.echo(self._pause_notice(report) if is_open else "resumed")
-        self._attempt_ended.set()
+        if self.landing is not None:
+            self.landing.lander.watch.notify()
         return sender.next
 
     def _announce(self, sender: OutcomeSender, *, is_sent: bool, began_s: float) -> None:
@@ -408,11 +407,7 @@ class Worker:
         return not is_expecting and self.is_empty(job)
 
     def _keep_landing(self, landing: LandingJob) -> None:
-        def idle() -> None:
-            self._attempt_ended.wait(_IDLE_S)
-            self._attempt_ended.clear()
-
-        host = Host(self._closing.is_set, idle, self._landing_lock, has_tasks=True)
+        host = Host(self._closing.is_set, self._landing_lock, has_tasks=True)
         connection = self.connection
         if landing.role is not None:
             # With `--via mesh`, the node knows by this name who lands.

@@ -140,6 +140,7 @@ class Writer:
         has_pushed = self._has_stacks and self.lander.counts["proposed"] > self._proposed
         if client.clock.now() >= self._poll_at_s or has_pushed:
             self._poll(client)
+            self.lander.watch.forget()
         return self._duties.get(self._pulls, False)
 
     @property

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
 from typing import Final
 
 from attrs import Factory, define, field, frozen
@@ -25,7 +26,7 @@ from mesh.worker.protocols import Client
 
 #: How long `--until-empty` waits for other machines while nothing changes in the landing queue.
 STALL_S: Final = 30.0
-#: How often a lander that runs by itself looks at an idle queue.
+#: How often an idle lander looks at its timers, and polls a node that cannot tell of changes.
 POLL_S: Final = 1.0
 
 
@@ -36,13 +37,11 @@ class Host:
 
     Attributes:
         is_closing: Whether the loop is to end.
-        idle: Waits until there may be something new.
         guard: Is held during each step.
         has_tasks: It also runs tasks, which no error of the lander may end.
     """
 
     is_closing: Callable[[], bool]
-    idle: Callable[[], object]
     guard: AbstractContextManager[object] = field(factory=nullcontext)
     has_tasks: bool = False
 
@@ -56,7 +55,7 @@ class LandingJob:
         role: With `--via mesh`, only a job that has this lands; the others just publish.
         before_step: Reconfigures the lander while no turn runs; returns whether it has.
         follows_check: Its check is the project's, or will be at the next step.
-        waiting: How many deliveries the last step has left in the queue.
+        waiting: How many deliveries `run` has left in the queue.
     """
 
     lander: Lander
@@ -85,30 +84,46 @@ class LandingJob:
         With *watch*, the loop outlasts any trouble of its own machine. Other errors, such as the
         loss of the role, end it unless its *host* has tasks.
         """
-        stopping, counts = connection.stopping, self.lander.counts
         if host is None:
-            host = Host(stopping.is_set, lambda: stopping.wait(POLL_S))
+            host = Host(connection.stopping.is_set)
             with suppress(MeshError, OSError):
                 leftovers.remove_checks(self.repository)
-        while not host.is_closing():
-            decided = counts.total()
-            try:
-                with host.guard:
-                    if not host.is_closing():
-                        self.step(connection, connection.note)
-            except (MeshError, OSError) as caught:
-                error = as_mesh_error(caught)
-                if not (host.has_tasks or (watch and isinstance(error, LanderFailed | GitError))):
-                    raise with_general_code(error) from None
-                connection.note(f"landing: {error.message}")
-                if error.code == Conflict.code and self.role is not None:
-                    with suppress(MeshError):
-                        if not self.role.remote.role(connection)["is_mine"]:
-                            self.role = None
-            if counts.total() == decided:
-                if not watch:
-                    return
-                host.idle()
+        lander = self.lander
+        with lander.watch.following(connection, lander.target.selection):
+            while not host.is_closing():
+                change, decided, turns = (
+                    lander.watch.next_change,
+                    lander.counts.total(),
+                    lander.turns,
+                )
+                has_failed = not self._try_step(connection, host, watch=watch)
+                if lander.counts.total() == decided:
+                    if not watch:
+                        break
+                    # A try that came to nothing may itself have changed the queue.
+                    is_futile = has_failed or lander.turns != turns
+                    (connection.stopping if is_futile else change).wait(POLL_S)
+        if not host.has_tasks:
+            with suppress(MeshError):
+                self.waiting = len(lander.queue(connection))
+
+    def _try_step(self, connection: Connection, host: Host, *, watch: bool) -> bool:
+        """Return False after an error that the loop outlasts."""
+        try:
+            with host.guard:
+                if not host.is_closing():
+                    self.step(connection, connection.note)
+        except (MeshError, OSError) as caught:
+            error = as_mesh_error(caught)
+            if not (host.has_tasks or (watch and isinstance(error, LanderFailed | GitError))):
+                raise with_general_code(error) from None
+            connection.note(f"landing: {error.message}")
+            if error.code == Conflict.code and self.role is not None:
+                with suppress(MeshError):
+                    if not self.role.remote.role(connection)["is_mine"]:
+                        self.role = None
+            return False
+        return True
 
     def step(self, client: Client, note: Callable[[str], None] | None = None) -> bool:
         """Do what can be done now; return whether a delivery is still expected to land."""
@@ -136,26 +151,34 @@ class LandingJob:
         self.before_step()
         upkeep()
         if lands:
-            self.waiting = len(self.lander.land_all(client, upkeep))
+            self.lander.land_all(client, upkeep)
             while self.before_step():
-                self.waiting = len(self.lander.land_all(client, upkeep))
-        return self.is_expecting(client)
+                self.lander.land_all(client, upkeep)
+        return self._is_expecting(client)
 
     def _keep_up(self, client: Client, *, lands: bool) -> None:
         self._publisher.step(client)
         if self.role is not None:
-            self.role.maintain(client)
+            role = self.lander.watch.read("role", partial(self.role.remote.role, client))
+            self.role.maintain(client, role)
         if lands:
             self._reverter.step(client)
 
     def is_expecting(self, client: Client) -> bool:
         """Return whether a delivery is still expected to land, here or on another machine."""
-        reverts, queue = self._reverter.due(client), self.lander.queue(client)
+        if self.lander.watch.is_live and self._is_expecting(client):
+            return True
+        # The news of a delivery may be on its way.
+        self.lander.watch.forget()
+        return self._is_expecting(client)
+
+    def _is_expecting(self, client: Client) -> bool:
+        reverts, queue = self._reverter.due(client), self.lander.head(client)
         now_s, waiting = client.clock.now(), [task["id"] for task in (*queue, *reverts)]
         is_moving = any(delivery["lander"] for delivery in queue)
         if waiting != self._queue or is_moving:
             self._queue, self._stall_deadline_s = waiting, now_s + STALL_S
-        self._sweeper.step(client, self.lander, waiting)
+        self._sweeper.step(client, self.lander)
         may_land = set(waiting) - set(self.lander.obstacles)
         return (
             is_moving

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from attrs import define, field
+from attrs import Factory, define, field
 
 from mesh.core.errors import Conflict, MeshError
 from mesh.worker.backoff import Backoff
@@ -25,11 +25,13 @@ from mesh.worker.git.repository import Busy, Repository
 from mesh.worker.git.trailers import find_landing
 from mesh.worker.landing import waits
 from mesh.worker.landing.merge import Merger
+from mesh.worker.landing.predictions import Predictions
 from mesh.worker.landing.protection import Held
 from mesh.worker.landing.push import Direct
 from mesh.worker.landing.route import Route
 from mesh.worker.landing.target import TargetBranch, TargetJudge
 from mesh.worker.landing.turn_runner import NotPublished, PrerequisitePending, TurnRunner
+from mesh.worker.landing.watch import HEAD, Page, QueueWatch
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.pool import Pool
@@ -40,7 +42,7 @@ from mesh.worker.shell import Shell, command_of
 if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
 
-#: How often a busy lander looks for further deliveries.
+#: How often a busy lander does its upkeep, and looks whether a blocked delivery is due.
 POLL_S: Final = 1.0
 #: How often a target that failed is fetched, to see whether it has moved.
 WATCH_S: Final = 10.0
@@ -60,6 +62,7 @@ class Lander:
     Attributes:
         open_merger: Returns the worktree of the job with this number.
         counts: Turns by outcome: landed, unchanged, proposed or returned.
+        turns: How many it has begun, whatever became of them.
         delivered_checks: The workers' checks that it has met in the queue.
     """
 
@@ -72,6 +75,10 @@ class Lander:
     route: Route = field(factory=Direct)
     setup: str | None = None
     delivered_checks: frozenset[str | None] = field(default=frozenset(), init=False)
+    turns: int = field(default=0, init=False)
+    watch: QueueWatch = field(
+        init=False, default=Factory(lambda self: QueueWatch(self.shell.clock), takes_self=True)
+    )
     _watch_at_s: float | None = None
     #: The checks of a failing target that could not be made.
     _rechecks: Backoff = field(factory=Backoff)
@@ -95,18 +102,27 @@ class Lander:
         with self.target.lock:
             self.counts[outcome] += 1
 
-    def queue(self, client: Client) -> list[QueuedDelivery]:
-        queue = client.call("landing_queue", self.target.selection)
-        self.delivered_checks |= {delivery.get("check") for delivery in queue}
+    def queue(self, client: Client, limit: int | None = None) -> list[QueuedDelivery]:
+        """Return the claimed deliveries, and all the others or at least *limit* of them."""
+        return self._read(client, limit).rows
+
+    def head(self, client: Client) -> list[QueuedDelivery]:
+        """Return the front of the queue; all of it if any delivery needs a reason for its wait."""
+        is_stuck = self.target.schedule.is_paused or bool(self.obstacles)
+        return self.queue(client, None if is_stuck else HEAD)
+
+    def _read(self, client: Client, limit: int | None) -> Page:
+        page = self.watch.queue(client, self.target.selection, limit)
+        self.delivered_checks |= {delivery.get("check") for delivery in page.rows}
         with self.target.lock:
-            self.target.schedule.observe(list(map(_entry, queue)))
-        return queue
+            self.target.schedule.observe(list(map(_entry, page.rows)), is_whole=page.is_whole)
+        return page
 
     def land_all(
         self, client: Client, upkeep: Callable[[], object] = lambda: None
     ) -> list[QueuedDelivery]:
         """
-        Take turns until no delivery can advance; return those that remain.
+        Take turns until no delivery can advance; return the `head` of those that remain.
 
         *upkeep* is called between turns and during long ones. Nothing is done while another process
         lands in this clone. Trouble of this machine becomes the wait of every delivery, and is
@@ -119,7 +135,7 @@ class Lander:
 
         try:
             if not self.route.poll(client):
-                return self.queue(client)
+                return self.head(client)
             queue = self._take_turns(client, between_turns)
         except (OSError, GitError, MachineTrouble) as error:
             if not (queue := self.queue(client)):
@@ -134,14 +150,14 @@ class Lander:
             self._stopped_at_s = self.shell.clock.now() + STOPPED_S
             with suppress(MeshError):
                 self._accept_stopped(client)
-        queue, recheck = self.queue(client), self._due_recheck(client)
-        if recheck is None and self._next(queue, {}, set()) is None:
-            return queue
+        recheck = self._due_recheck(client)
+        if recheck is None and self._next(client, {}, set()) is None:
+            return self.head(client)
         with suppress(Busy), self.repository.lock(LANDING_LOCK, wait=False), ExitStack() as stack:
             mergers = [stack.enter_context(closing(self.open_merger(n))) for n in range(self.jobs)]
-            pool = stack.enter_context(closing(Pool(self.shell.clock)))
+            pool = stack.enter_context(closing(Pool(self.shell.clock, self.watch.notify)))
             self._dispatch(client, pool, mergers[::-1], recheck, upkeep)
-        return self.queue(client)
+        return self.head(client)
 
     def _accept_stopped(self, client: Client) -> None:
         """Record the pushes of landers that died, if their tasks have since left the queue."""
@@ -157,6 +173,7 @@ class Lander:
                 landing = {"branch": branch, "commit": commit, "merged": merged}
                 client.call("landing_accept", {"node": task, **landing})
                 self.count("landed")
+                self.watch.forget()
                 client.echo(
                     f"landed {delivery['short']}  {delivery['title'][:50]}  ({commit[:12]} was "
                     f"pushed to {branch} although the task is stopped)"
@@ -172,49 +189,66 @@ class Lander:
     ) -> None:
         active: dict[str, tuple[Future[bool], Merger]] = {}
         tried: set[str] = set()
+        clock, predictions = self.shell.clock, Predictions(self.remote, self.shell.clock)
+        upkeep_at_s = clock.now() + POLL_S
         while True:
+            change = self.watch.next_change
+            ended = [task for task, (future, _) in active.items() if future.done()]
+            for task in ended:
+                future, merger = active.pop(task)
+                idle.append(merger)
+                self.watch.forget()
+                if future.result():
+                    tried.clear()
+            if ended or clock.now() >= upkeep_at_s:
+                upkeep()
+                upkeep_at_s = clock.now() + POLL_S
             if recheck is not None and not active:
                 judge = TargetJudge(self.target, idle.pop(), client)
                 active[_RECHECK] = pool.submit(partial(self._recheck, judge, recheck)), judge.merger
                 recheck = None
-            queue = self.queue(client) if idle and _RECHECK not in active else []
-            # One at a time, so that each turn finds the claims of those ahead of it.
-            is_claiming = any(d["id"] in active and d["lander"] is None for d in queue)
-            if not is_claiming and (delivery := self._next(queue, active, tried)) is not None:
+            if idle and _RECHECK not in active and (delivery := self._next(client, active, tried)):
                 judge = TargetJudge(self.target, idle.pop(), client)
-                future = pool.submit(partial(self._try, judge, delivery))
+                future = pool.submit(partial(self._try, judge, delivery, predictions))
                 active[delivery["id"]] = future, judge.merger
                 tried.add(delivery["id"])
-                is_claiming = True
+                self.turns += 1
             if not active:
                 return
-            timeout_s = POLL_S / 10 if is_claiming and idle else POLL_S
-            pool.wait(timeout_s)
-            for task in [task for task, (future, _) in active.items() if future.done()]:
-                future, merger = active.pop(task)
-                idle.append(merger)
-                if future.result():
-                    tried.clear()
-            upkeep()
+            change.wait(POLL_S)
 
     def _next(
-        self, queue: list[QueuedDelivery], active: Collection[str], tried: set[str]
+        self, client: Client, active: Collection[str], tried: set[str]
     ) -> QueuedDelivery | None:
-        if self.shell.stopping.is_set():
-            return None
-        with self.target.lock:
-            entries = list(map(_entry, queue))
-            entry = self.target.schedule.next(entries, active, tried, self.shell.clock.now())
-        return None if entry is None else queue[entries.index(entry)]
+        """Choose the delivery for a further turn, and read no more of the queue than that takes."""
+        limit, schedule = HEAD, self.target.schedule
+        while not self.shell.stopping.is_set():
+            page = self._read(client, limit)
+            # One at a time, so that each turn finds the claims of those ahead of it.
+            if any(d["id"] in active and d["lander"] is None for d in page.rows):
+                break
+            with self.target.lock:
+                entries = list(map(_entry, page.rows))
+                if not schedule.has_room(entries, active):
+                    break
+                entry = schedule.next(entries, active, tried, self.shell.clock.now())
+            # A turn that has yet to claim its delivery may be further down.
+            is_seen = page.is_whole or {d["id"] for d in page.rows}.issuperset(active)
+            if page.is_whole or (entry is not None and is_seen):
+                return None if entry is None else page.rows[entries.index(entry)]
+            limit *= HEAD
+        return None
 
-    def _try(self, judge: TargetJudge, delivery: QueuedDelivery) -> bool:
+    def _try(self, judge: TargetJudge, delivery: QueuedDelivery, predictions: Predictions) -> bool:
         """Take a turn; return whether the delivery has left the queue."""
         try:
-            outcome = TurnRunner(judge, delivery, self.route.destination(judge, delivery)).run()
+            destination = self.route.destination(judge, delivery)
+            outcome = TurnRunner(judge, delivery, destination, self.watch, predictions).run()
         except Held:
             waits.report(judge.client, delivery["id"], None)
         except (MeshError, OSError) as caught:
             error = as_mesh_error(caught)
+            predictions.clear()
             # A conflict means that another lander has it, or that the task has changed.
             if error.code != Conflict.code:
                 self._block(judge.client, delivery, error)
@@ -238,6 +272,7 @@ class Lander:
         is_others = _shown(delivery) not in {*_UNEXPLAINED, last and last.code}
         if not (isinstance(error, NotPublished) and is_others):
             waits.report(client, delivery["id"], error)
+            self.watch.forget()
 
     def _block_all(self, client: Client, queue: list[QueuedDelivery], error: MeshError) -> None:
         for delivery in queue:
@@ -291,7 +326,7 @@ class Lander:
         with suppress(MeshError):
             if schedule.trouble is not None:
                 tip = self.remote.fetch(client)
-                tree = self.repository.git("rev-parse", f"{tip}^{{tree}}")
+                tree = self.repository.tree_of(tip)
                 return tip if schedule.must_recheck(tree, now_s) else None
         return None
 

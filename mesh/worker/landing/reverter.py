@@ -16,6 +16,7 @@ from mesh.worker.git.change import Change
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.repository import Busy
 from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.watch import scope_of
 from mesh.worker.protocols import Client
 
 if TYPE_CHECKING:
@@ -26,7 +27,6 @@ RETRY_S: Final = 2.0
 RETRY_S_MAX: Final = 60.0
 #: The node's refusals if another lander has the task, or it has changed.
 _OVERTAKEN: Final = (Conflict.code, Precondition.code)
-_SELECTION: Final = ("branch", "via", "repository", "under", "instead_of")
 
 
 @define
@@ -38,9 +38,9 @@ class Reverter:
 
     def due(self, client: Client) -> list[DueRevert]:
         """Return the reverts without a commit; none if the node is too old to know any."""
-        selection = self.lander.target.selection
+        scope = scope_of(self.lander.target.selection)
         try:
-            return client.call("landing_reverts", {key: selection.get(key) for key in _SELECTION})
+            return self.lander.watch.read("reverts", lambda: client.call("landing_reverts", scope))
         except MeshError as error:
             if error.code != NotFound.code:
                 raise
@@ -61,6 +61,8 @@ class Reverter:
                     continue
                 self._backoff.pause(client.clock.now(), RETRY_S, RETRY_S_MAX)
                 raise
+            finally:
+                self.lander.watch.forget()
             self._backoff = Backoff()
 
     def _prepare(self, client: Client, task: DueRevert) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from attrs import define, evolve
 
@@ -17,6 +17,9 @@ from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
 from mesh.worker.protocols import Client
+
+if TYPE_CHECKING:
+    from mesh.features.landing.role import RoleView
 
 #: How often a local branch that could not be synced is tried again.
 RETRY_S: Final = 10.0
@@ -40,18 +43,18 @@ class RoleHolder:
     _said: str = ""
     _unmergeable: tuple[str, str] | None = None
 
-    def maintain(self, client: Client) -> None:
+    def maintain(self, client: Client, role: RoleView | None = None) -> None:
         """
         Sync the local git branch with its copy in the mesh, and requeue merges that it lacks.
 
         Only one machine may merge tasks into the branch. If this one replaced a machine that was
         still running, that machine's later merges are missing and must be redone. This is called
-        about once a second, also while a check runs.
+        about once a second, also while a check runs. *role* spares asking the node.
 
         Raises:
             Conflict: Another machine has taken over merging into the branch.
         """
-        remote, role = self.remote, self.remote.role(client)
+        remote, role = self.remote, role or self.remote.role(client)
         if not role["is_mine"]:
             raise Conflict(
                 f"{role['holder']} has taken over merging into {remote.branch} (epoch "

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import math
 from contextlib import suppress
 from typing import Final
 
@@ -18,46 +18,79 @@ from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.landing.lander import Lander
 from mesh.worker.protocols import Client
 
-#: The pause before another sweep although nothing has changed here. It doubles up to the limit.
+#: The pause between two sweeps of all branches. It doubles up to the limit.
 PAUSE_S: Final = 15.0
 PAUSE_S_MAX: Final = 3_600.0
+_BRANCHES: Final = "refs/heads/mesh/"
 
 
 @define
 class BranchSweeper:
     """
-    Sweeps whenever the queue or the clone changes, and ever less often in between.
+    Sweeps when a delivery has left the queue, and ever less often while the queue stands still.
 
-    A sweep can fail, and a task can pass through the queue between two looks at it.
+    A sweep can fail, and a task can pass through the queue between two looks at it. It starts the
+    same few git processes however many branches have to stay.
     """
 
     _backoff: Backoff = field(factory=Backoff)
+    _swept_s: float = -math.inf
+    _landed: object = None
 
-    def step(self, client: Client, lander: Lander, queue: Sequence[str]) -> None:
+    def step(self, client: Client, lander: Lander) -> None:
         repository, merged = lander.repository, lander.route.merged_elsewhere
-        worked = repository.references(f"{WORKED}/")
-        state, now_s = (queue, worked, merged, lander.counts.total()), client.clock.now()
-        if not worked or not self._backoff.is_due(now_s, state):
+        now_s, moves = client.clock.now(), lander.watch.moves
+        left = {task[:ID_CHARACTERS] for task in lander.watch.take_departures()}
+        is_due = merged != self._landed or (
+            now_s >= self._swept_s + PAUSE_S and self._backoff.is_due(now_s, moves)
+        )
+        if not (is_due or left):
             return
-        self._backoff.pause(now_s, PAUSE_S, PAUSE_S_MAX, state)
-        with suppress(MeshError):
-            tip = lander.remote.fetch(client)
-            landed = {tip, *rewritten_deliveries(repository, tip), *merged}
-            for reference in repository.references("refs/heads/mesh/"):
-                task = reference.removeprefix("refs/heads/mesh/")[:ID_CHARACTERS]
-                if f"{WORKED}/{task}" in worked:
-                    with suppress(MeshError), repository.lock(task, wait=False):
-                        _delete_if_contained(repository, task, reference, landed)
+        if is_due:
+            self._swept_s, self._landed = now_s, merged
+            self._backoff.pause(now_s, PAUSE_S, PAUSE_S_MAX, moves)
+        branches = _worked_branches(repository)
+        if not is_due:
+            branches = {name: it for name, it in branches.items() if _task_of(name) in left}
+            # After a landing by this lander, the clone has all that it needs.
+            with suppress(MeshError):
+                branches = branches and _sweep(lander, lander.remote.known_tip(), branches)
+        if branches:
+            with suppress(MeshError):
+                _sweep(lander, lander.remote.fetch(client), branches)
 
 
-def _delete_if_contained(
-    repository: Repository, task: str, reference: str, landed: Collection[str]
-) -> None:
-    others = "".join(f"^{commit}\n" for commit in landed)
-    if repository.git("rev-list", "--ignore-missing", "-1", reference, "--stdin", stdin=others):
-        return
-    leftovers.repair_task(repository, task)
+def _task_of(reference: str) -> str:
+    return reference.removeprefix(_BRANCHES)[:ID_CHARACTERS]
+
+
+def _worked_branches(repository: Repository) -> dict[str, str]:
+    found = repository.references(f"{WORKED}/", _BRANCHES)
+    return {
+        name: commit
+        for name, commit in found.items()
+        if name.startswith(_BRANCHES) and f"{WORKED}/{_task_of(name)}" in found
+    }
+
+
+def _sweep(lander: Lander, tip: str, branches: dict[str, str]) -> dict[str, str]:
+    """Delete those of *branches* that have landed, and return the others."""
+    repository = lander.repository
+    landed = {tip, *rewritten_deliveries(repository, tip), *lander.route.merged_elsewhere}
+    commits = "\n".join([*branches.values(), *(f"^{commit}" for commit in landed), ""])
+    unlanded = set(repository.git("rev-list", "--ignore-missing", "--stdin", stdin=commits).split())
+    for name, commit in branches.items():
+        if commit not in unlanded:
+            with suppress(MeshError), repository.lock(_task_of(name), wait=False):
+                # An attempt may have added to it before the lock was taken.
+                if repository.resolve(name) == commit:
+                    _delete(repository, name)
+    return {name: commit for name, commit in branches.items() if commit in unlanded}
+
+
+def _delete(repository: Repository, reference: str) -> None:
+    leftovers.repair_task(repository, _task_of(reference))
     with repository.lock("worktrees"):
         # `git branch` refuses a branch that is checked out.
         repository.git("branch", "-D", reference.removeprefix("refs/heads/"))
-    repository.git("update-ref", "-d", f"{WORKED}/{task}")
+    repository.git("update-ref", "-d", f"{WORKED}/{_task_of(reference)}")

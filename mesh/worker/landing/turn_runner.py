@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, assert_never
@@ -13,13 +14,15 @@ from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import name_files
-from mesh.worker.landing import vetting, waits
+from mesh.worker.landing import waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.other_checks import project_check
+from mesh.worker.landing.predictions import Key, Prediction, Predictions, key_of
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
 from mesh.worker.landing.route import Candidate, Destination, Ending, Landed, Proposed
 from mesh.worker.landing.target import CheckCannotRun, TargetJudge, quoted
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
+from mesh.worker.landing.watch import HEAD, QueueWatch
 from mesh.worker.obstacles import Obstacle
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
@@ -29,8 +32,11 @@ if TYPE_CHECKING:
     from mesh.features.landing.credits import Credits
     from mesh.features.landing.queue import QueuedDelivery
 
-#: How often a turn that waits for the deliveries ahead looks at the queue.
+#: How often a turn that waits for the deliveries ahead looks whether the lander is stopping, and
+#: polls a node that cannot tell of changes.
 AWAIT_POLL_S: Final = 0.25
+#: For this long after a fetch or a push, a turn builds on its result without another fetch.
+FRESH_S: Final = 2.0
 _FILES_MAX: Final = 20
 
 
@@ -65,11 +71,18 @@ class TurnRunner:
     judge: TargetJudge
     delivery: QueuedDelivery
     destination: Destination
+    watch: QueueWatch
+    predictions: Predictions
     _tip: str = ""
+    #: Until when `_tip` needs no fetch, and the claimed deliveries that it may lack.
+    _fresh_until_s: float = -math.inf
+    _unlanded: frozenset[Key] = frozenset()
     #: The tip, or its merge with the pull requests on which the delivery is stacked.
     _footing: str = ""
     #: The claimed deliveries ahead, at the last merge.
     _ahead: list[QueuedDelivery] = field(factory=list)
+    #: The tree that was predicted after each of them.
+    _expected: Mapping[Key, str] = field(factory=dict)
     _merge: str = ""
     _vetted: Vetted | None = None
     _conflicts: list[str] = field(factory=list)
@@ -94,6 +107,7 @@ class TurnRunner:
         delivery, merger = self.delivery, self.judge.merger
         self._require_means()
         self._client.call("landing_claim", {**self._task, "commit": delivery["commit"]})
+        self.watch.notify()
         turn = steps.Turn(
             self.judge.target.schedule,
             has_check=merger.check is not None,
@@ -103,6 +117,8 @@ class TurnRunner:
         try:
             outcome = self._perform(steps.Merge(predict=True))
             while not isinstance(outcome, Ending):
+                if isinstance(outcome, steps.Raced):
+                    self._fresh_until_s, self._unlanded = -math.inf, frozenset()
                 outcome = self._perform(self.judge.step(turn, outcome))
             return self._settle(outcome)
         except BaseException:
@@ -118,7 +134,7 @@ class TurnRunner:
                 "the task must pass a check before it is merged, but this command has none",
                 hint="pass --check COMMAND",
             )
-        tip, commit = self._fetch(), delivery["commit"]
+        tip, commit = self._fetch(self._claimed()), delivery["commit"]
         if (
             commit is not None
             and not remote.obtain(client, delivery["id"], commit)
@@ -157,54 +173,70 @@ class TurnRunner:
 
     # -- merging --------------------------------------------------------------------------------
 
-    def _fetch(self) -> str:
-        tip = self._remote.fetch(self._client)
+    def _fetch(self, claimed: list[QueuedDelivery]) -> str:
+        """Fetch after *claimed* was read: a delivery that had left the queue is then in the tip."""
+        self._tip = self._remote.fetch(self._client)
+        self._fresh_until_s = self._client.clock.now() + FRESH_S
+        self._unlanded = frozenset(map(key_of, claimed))
+        self.judge.target.on_fetched(self._client, self._tip)
+        return self._tip
+
+    def _current_tip(self, claimed: list[QueuedDelivery], after: list[str]) -> str:
+        """
+        Return the target's tip, without a fetch if this lander has just seen or moved it.
+
+        That takes every delivery that has left the queue since to have landed here. If someone
+        else has pushed too, this turn's push is refused. *after* is what it waited for before.
+        """
+        keys = frozenset(map(key_of, claimed))
+        left, tip, until_s = self._unlanded - keys, self._tip, self._fresh_until_s
+        if pushed := self.predictions.last_of(left):
+            tip, until_s = pushed.commit, pushed.at_s + FRESH_S
+        if (
+            self._client.clock.now() >= until_s
+            or (left and not (pushed and self._remote.repository.contains(tip, self._tip)))
+            or set(after).difference(self.delivery["after"], (task for task, _ in left))
+        ):
+            return self._fetch(claimed)
+        self._tip, self._fresh_until_s, self._unlanded = tip, until_s, keys
         self.judge.target.on_fetched(self._client, tip)
         return tip
 
-    def _claimed_ahead(self) -> list[QueuedDelivery]:
-        """Read the queue again. Raises Conflict if this turn's delivery or claim is gone."""
-        queue = self._client.call("landing_queue", {**self.judge.target.selection, "claimed": True})
-        key = self.delivery["id"], self.delivery["commit"]
-        for at, other in enumerate(queue):
-            if (other["id"], other["commit"]) == key and not other["is_held"]:
-                self.delivery = other
-                return queue[:at] if self.destination.is_ordered else []
+    def _claimed(self) -> list[QueuedDelivery]:
+        page = self.watch.queue(self._client, self.judge.target.selection, HEAD)
+        return [other for other in page.rows if other["lander"] is not None]
+
+    def _ahead_in(self, claimed: list[QueuedDelivery]) -> list[QueuedDelivery]:
+        """Raises Conflict if this turn's delivery or claim is gone."""
+        for at, other in enumerate(claimed):
+            if key_of(other) == key_of(self.delivery) and not other["is_held"]:
+                return claimed[:at] if self.destination.is_ordered else []
         raise Conflict(f"task {self.delivery['short']} is no longer this lander's to land")
 
     def _fetch_and_merge(self, *, predict: bool) -> steps.Event | Ending:
-        # The queue first: a delivery that has left it is then in the fetched target.
-        self._ahead = self._claimed_ahead()
+        self.watch.forget()
+        claimed, after = self._claimed(), self.delivery["after"]
+        self._ahead = self._ahead_in(claimed)
+        self.delivery = next(other for other in claimed if other["id"] == self.delivery["id"])
         delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
-        tip = self._tip = self._fetch()
+        tip = self._current_tip(claimed, after)
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
             return self._found(*landed)
         footing = self._footing = self.destination.footing(tip, delivery)
-        base, included = self._predict() if predict else (footing, set())
-        if not included.issuperset(delivery["after"]):
+        ahead = Prediction(footing, footing)
+        if predict and self._ahead:
+            ahead = self.predictions.merge(self._client, merger, ahead, self._ahead)
+        if not ahead.included.issuperset(delivery["after"]):
             raise PrerequisitePending
-        vetted = self.destination.vet(base)
-        merge = merger.merge(base, vetted.commit) if isinstance(vetted, Vetted) else []
-        tree = merger.tree_of(merge) if isinstance(merge, str) else None
-        if base != footing:
-            self._merge = merge if isinstance(merge, str) else ""
+        if ahead.commit != footing:
+            own = self.predictions.merge(self._client, merger, ahead, [delivery])
+            self._merge, self._expected = own.commit, ahead.trees
+            tree = None if own.commit == ahead.commit else own.trees[key_of(delivery)]
             return steps.Merged(merger.tree_of(tip), tree, is_predicted=True)
+        vetted = self.destination.vet(footing)
+        merge = merger.merge(footing, vetted.commit) if isinstance(vetted, Vetted) else []
+        tree = merger.tree_of(merge) if isinstance(merge, str) else None
         return self._on_real_merge(vetted, merge, tree)
-
-    def _predict(self) -> tuple[str, set[str]]:
-        """Merge the deliveries ahead onto the tip; return that, and the tasks that it has."""
-        remote, merger, base, included = self._remote, self.judge.merger, self._footing, set[str]()
-        for other in self._ahead:
-            with suppress(MeshError):
-                if not included.issuperset(other["after"]) or not (
-                    other["commit"] and remote.obtain(self._client, other["id"], other["commit"])
-                ):
-                    continue
-                commit = vetting.predict(remote.repository, other, base)
-                if commit is not None and isinstance(merge := merger.merge(base, commit), str):
-                    included.add(other["id"])
-                    base = base if merger.tree_of(merge) == merger.tree_of(base) else merge
-        return base, included
 
     def _on_real_merge(
         self,
@@ -256,11 +288,14 @@ class TurnRunner:
         return steps.Checked(result.code)
 
     def _await(self, until_s: float) -> steps.Woken:
-        known = [(other["id"], other["commit"]) for other in self._ahead]
+        """Wait until this turn is the first, or its prediction is no longer valid."""
         while self._client.clock.now() < until_s:
-            if [(other["id"], other["commit"]) for other in self._claimed_ahead()] != known:
+            change = self.watch.next_change
+            ahead = list(map(key_of, self._ahead_in(self._claimed())))
+            if not (ahead and self.predictions.still_hold(self._expected, ahead)):
                 break
-            if self.judge.merger.shell.stopping.wait(AWAIT_POLL_S):
+            change.wait(AWAIT_POLL_S)
+            if self.judge.merger.shell.stopping.is_set():
                 raise Unavailable("the lander was stopped")
         return steps.Woken()
 
@@ -322,7 +357,10 @@ class TurnRunner:
                 "upload": upload and as_pairs(upload),
             }
             self._write_receipt(self._merge, outcome=outcome, **details)
-        return self.destination.send(Candidate(self._tip, self._merge, is_flaky, tuple(names)))
+        sent = self.destination.send(Candidate(self._tip, self._merge, is_flaky, tuple(names)))
+        if isinstance(sent, Landed):
+            self.predictions.pushed(delivery, sent.commit, merger.tree_of(sent.commit))
+        return sent
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
         """Record a receipt. Raises Conflict if the delivery may no longer land."""

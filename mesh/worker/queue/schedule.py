@@ -113,25 +113,29 @@ class Schedule:
         """What the last turn here at each task has met, if anything."""
         return {task: blocked.error for task, blocked in self._blocked.items()}
 
-    def observe(self, queue: Sequence[Entry]) -> None:
-        """Forget the obstacles of deliveries that have left the queue."""
-        present = {(entry.task, entry.commit) for entry in queue}
+    def observe(self, queue: Sequence[Entry], *, is_whole: bool = True) -> None:
+        """Forget the obstacles of deliveries that have left *queue*, which may be only its head."""
+        commits = {entry.task: entry.commit for entry in queue}
         self._blocked = {
             task: blocked
             for task, blocked in self._blocked.items()
-            if (task, blocked.commit) in present
+            if (commits[task] == blocked.commit if task in commits else not is_whole)
         }
         # A lander with a small window gets few turns, so others' progress widens it too.
         self._widen(len(self._held - {entry.task for entry in queue}))
         self._held = frozenset(entry.task for entry in queue if entry.is_held)
 
+    def has_room(self, queue: Sequence[Entry], active: Collection[str]) -> bool:
+        """Return whether a further delivery may be claimed."""
+        return not self.is_paused and len(_claimed(queue, active)) < self.window
+
     def next(
         self, queue: Sequence[Entry], active: Collection[str], skip: Collection[str], now_s: float
     ) -> Entry | None:
         """Choose the delivery to claim, given the *active* turns of this lander."""
-        claimed = {entry.task for entry in queue if entry.is_held or entry.task in active}
-        if self.is_paused or len(claimed) >= self.window:
+        if not self.has_room(queue, active):
             return None
+        claimed = _claimed(queue, active)
         represented: set[str] = set()
         for entry in queue:
             # Only a delivery that can have a turn may try for others.
@@ -207,3 +211,7 @@ class Schedule:
             }
         if self.trouble is not None:
             self.trouble.recheck.pause(now_s, RECHECK_S, RECHECK_S_MAX)
+
+
+def _claimed(queue: Sequence[Entry], active: Collection[str]) -> set[str]:
+    return {entry.task for entry in queue if entry.is_held or entry.task in active}

@@ -13,8 +13,9 @@ from queue import SimpleQueue
 from typing import Any
 
 import trio
-from attrs import define, field
+from attrs import define, evolve, field
 
+from mesh.core.errors import Unavailable
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.worker.clock import SYSTEM, Clock
@@ -155,6 +156,25 @@ class Client:
 
     def call_once(self, operation: str, arguments: Mapping[str, Any], **_: Any) -> Any:
         return self.call(operation, arguments)
+
+    def stream(self, operation, arguments, on_item, *, until):
+        async def tell(item):
+            on_item(item)
+
+        async def listen():
+            context = self.nodes.by_name[self.node].context
+            listener = Member(evolve(context, emit=tell, has_listener=True))
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(partial(listener.do, operation, self.session, **sent))
+                while nursery.child_tasks and not until():  # noqa: ASYNC110 - as the real client
+                    await trio.sleep(0.05)
+                nursery.cancel_scope.cancel()
+
+        sent = {name: value for name, value in arguments.items() if value is not None}
+        try:
+            self.nodes.run(listen)
+        except* (trio.Cancelled, trio.RunFinishedError):
+            raise Unavailable("the node has stopped") from None
 
     def echo(self, line: str) -> None:
         self.lines.append(line)

@@ -139,10 +139,11 @@ def test_the_loop_outlasts_trouble_of_its_machine(worker, origin, monkeypatch):
     member, _ = delivered(worker)
     client, notes = member.client, []
     parts = {name: getattr(client, name) for name in ("call", "call_once", "echo", "clock")}
-    connection = SimpleNamespace(**parts, stopping=threading.Event(), note=notes.append)
+    connection = SimpleNamespace(**parts, stopping=threading.Event(), stream=client.stream)
     with monkeypatch.context() as patch:
         patch.setattr(repository.Repository, "references", no_space)
-        host = Host(lambda: bool(member.lander.counts), idle=patch.undo)
+        connection.note = lambda line: (notes.append(line), patch.undo())
+        host = Host(lambda: bool(member.lander.counts))
         patch.setattr(repository.Repository, "lock", no_space)
         member.landing.run(connection, watch=True, host=host)
     assert "No space left" in notes[0] and landed_titles(origin) == ["Task"]
