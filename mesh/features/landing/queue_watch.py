@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import Final, TypedDict
 
 import trio
@@ -14,9 +13,9 @@ from mesh.features.landing.role import VIA_MESH, Role
 from mesh.operations.args import LandingWatchArgs
 from mesh.operations.context import Context
 
-#: Events within this time are handled together.
+#: Commits within this time are handled together.
 _DEBOUNCE_S: Final = 0.03
-#: How often the leases of claimed deliveries are looked at, since no event tells of their end.
+#: How often the leases of claimed deliveries are looked at, since no commit tells of their end.
 _LEASES_S: Final = 1.0
 
 
@@ -27,27 +26,27 @@ class QueueChanges(TypedDict):
 
 
 async def watch(context: Context, args: LandingWatchArgs) -> QueueChanges:
-    """Emit an item at once, and one after each change. Cost of an event: O(claimed deliveries)."""
+    """Emit an item at once, and one after each change. Cost of a commit: O(claimed deliveries)."""
     node, told, changes = context.node, None, 0
     if not (context.has_listener and context.is_running):
         return {"changes": changes}
     with trio.move_on_after(args["seconds"]):
         while True:
-            with closing(node.subscribe()) as events:
-                await node.settled()
-                index = QueueIndex.of(node)
-                claimed = index.claimed()
-                state = (
-                    [index.changes[key] for key in (None, args["branch"], args["instead_of"])],
-                    [task for task in claimed if is_lease_expired(context, task)],
-                    await reverts.due(context, args),
-                    args["via"] == VIA_MESH
-                    and Role(context, args["repository"] or "", args["branch"]).view(),
-                )
-                if state != told:
-                    changes, told = changes + (told is not None), state
-                    await context.emit({"changes": changes})
-                with trio.move_on_after(_LEASES_S if claimed else args["seconds"]):
-                    await anext(events)
+            change = node.next_change
+            await node.settled()
+            index = QueueIndex.of(node)
+            claimed = index.claimed()
+            state = (
+                [index.changes[key] for key in (None, args["branch"], args["instead_of"])],
+                [task for task in claimed if is_lease_expired(context, task)],
+                await reverts.due(context, args),
+                args["via"] == VIA_MESH
+                and Role(context, args["repository"] or "", args["branch"]).view(),
+            )
+            if state != told:
+                changes, told = changes + (told is not None), state
+                await context.emit({"changes": changes})
+            with trio.move_on_after(_LEASES_S if claimed else args["seconds"]):
+                await change.wait()
             await trio.sleep(_DEBOUNCE_S)
     return {"changes": changes}
