@@ -17,6 +17,7 @@ from mesh.core.errors import UsageError
 from mesh.features.imports.items import Item
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.schema import Field
 from mesh.worknode.text import parse_nanoseconds
 
@@ -117,7 +118,9 @@ def _item(view: _View, parent: str) -> Item:
     fields, status = view["fields"], view["status"]
     item = item_of(view["id"], view["title"] or view["short"], view["kind"], parent, fields)
     item.line = view["line"]
-    item.fields["status"] = "pending" if status in _CLAIMED else status
+    # Another kind's default status holds up no dependant, as it would once it is written.
+    if view["kind"] in CLAIMABLE or "status" in fields:
+        item.fields["status"] = "pending" if status in _CLAIMED else status
     if view["created"]["at"]:
         item.fields.setdefault("created_at", _milliseconds(view["created"]["at"]))
     item.links += _links(fields, _DEPENDENCIES)

@@ -204,6 +204,7 @@ def comparable(views: list[dict[str, Any]]) -> list[dict[str, Any]]:
 @given(ITEMS, LINKS)
 @example([("task", None, {}, ["ok", "ok"])] * 3, [("waived", 1, 0), ("blocks", 1, 2)])
 @example([("decision", None, {}, [])] * 2, [("supersedes", 1, 0)])
+@example([("decision", None, {}, []), ("task", None, {}, [])], [("depends_on", 1, 0)])
 def test_an_export_and_import_preserve_the_tree(
     items: list[Any], links: list[tuple[str, int, int]]
 ) -> None:
