@@ -21,6 +21,8 @@ from typing import Final
 
 import psutil
 
+from mesh.api.socket import legacy_http
+from mesh.api.socket.client import connect
 from mesh.observe.processes import identity
 from mesh.storage.home import Home
 from mesh.worker.connection import Connection
@@ -68,7 +70,9 @@ def throughput(landers: int, check_s: float = CHECK_S) -> tuple[float, float]:
 def node_ms(waiting: int) -> float:
     """Return the node's CPU time per landing, without the first ones, which load its code."""
     with _queue(waiting) as queue:
-        node = psutil.Process(queue.machine.pid())
+        node, socket = psutil.Process(queue.machine.pid), Home(queue.machine.home).find_socket()
+        # The node would otherwise import its HTTP server during the longer of the runs.
+        legacy_http.call(connect(socket, 60), "status", {}, on_item=None)
         lander = queue.land(clone(queue.origin, "lander"), "--check", "true")
         first, before_s = queue.await_landings(4, [lander]), sum(node.cpu_times()[:2])
         last = queue.await_landings(first + LANDINGS, [lander])

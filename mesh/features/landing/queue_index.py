@@ -8,7 +8,7 @@ or on other tasks is decided when a delivery is read.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from typing import NamedTuple
@@ -17,7 +17,7 @@ from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.pull_requests import is_proposed, record_of
-from mesh.features.landing.records import target_of
+from mesh.features.landing.records import WAITING, mapping_at, target_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import CANCELLED
@@ -68,6 +68,8 @@ class _Entry(NamedTuple):
     rank: Rank
     #: Its ancestors and its open prerequisites.
     related: tuple[WorknodeId, ...]
+    #: When it entered the queue; None if it has a claim, an obstacle, a pause or a pull request.
+    plain_hlc: int | None
 
 
 @define(eq=False)
@@ -112,6 +114,21 @@ class QueueIndex:
     def suspended(self) -> list[WorknodeId]:
         """Return the deliveries that are paused, or below an item that is paused or cancelled."""
         return list(self._waiting(sorted(self._suspended)))
+
+    def alike(self) -> tuple[list[WorknodeId], list[list[WorknodeId]]]:
+        """
+        Return the deliveries with a state of their own, and the others by lane and parent.
+
+        Each group has the oldest first. No record is read.
+        """
+        own, groups = [], defaultdict[object, list[tuple[int, WorknodeId]]](list)
+        for task in self._waiting(self._entries):
+            lane, _, related, plain_hlc = self._entries[task]
+            if plain_hlc is not None:
+                groups[lane, related[0]].append((plain_hlc, task))
+            elif lane is not None:
+                own.append(task)
+        return own, [[task for _, task in sorted(group)] for group in groups.values()]
 
     def _waiting(self, tasks: Iterable[WorknodeId]) -> Iterator[WorknodeId]:
         for task in tasks:
@@ -171,7 +188,15 @@ class QueueIndex:
                 self._suspended.add(task)
             else:
                 insort(self._lanes.setdefault(lane, []), rank)
-        self._entries[task] = _Entry(lane, rank, related)
+        is_plain = not (
+            lane is None
+            or lane.is_marked
+            or task in self._claimed
+            or task in self._suspended
+            or mapping_at(replica, task, WAITING)
+        )
+        plain_hlc = delivery.judged_hlc if delivery and is_plain else None
+        self._entries[task] = _Entry(lane, rank, related, plain_hlc)
         self._related.update(related)
         for item in above:
             if item not in self._passed_on:

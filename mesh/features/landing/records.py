@@ -16,6 +16,8 @@ from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import Json, from_json, id_text, to_json
 
 COMMITS: Final = "commits"
+#: The register with the obstacle that a worker or lander has recorded.
+WAITING: Final = "_waiting"
 #: A key that only a landing by a forge has: the tree of its commit, or "" if that is unknown.
 FORGE_TREE: Final = "forge_tree"
 #: Released landers know nothing of pull requests, but skip the tasks of another repository. So

@@ -23,7 +23,7 @@ from mesh.features.landing.forge_writer import writing_nodes
 from mesh.features.landing.presence import Presence, presences, publishes
 from mesh.features.landing.pull_requests import describe, is_proposed, record_of
 from mesh.features.landing.queue_index import QueueIndex
-from mesh.features.landing.records import Target, mapping_at, target_of, text_in
+from mesh.features.landing.records import WAITING, Target, mapping_at, target_of, text_in
 from mesh.features.landing.role import has_lander
 from mesh.features.landing.target_state import target_state
 from mesh.features.memory.handlers import caller_name
@@ -35,7 +35,6 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import from_json, iso
 
-_WAITING: Final = "_waiting"
 PULL_REQUEST: Final = "pull_request"
 #: A wait that should end by itself, such as an outage, needs a person after this long. A guess.
 LASTING_MS: Final = 30 * 60_000
@@ -75,7 +74,7 @@ def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
     delivery, target = current_delivery(node.replica, task_id), target_of(node.replica, task_id)
     if delivery is None or target is None:
         return None
-    stored = mapping_at(node.replica, task_id, _WAITING)
+    stored = mapping_at(node.replica, task_id, WAITING)
     if stored.get("attempt") == delivery.attempt and type(at_ms := stored.get("at_ms")) is int:
         at_ms = min(max(at_ms, 0), now_ms)
         wait: Wait = {
@@ -95,10 +94,27 @@ def wait_of(context: Context, task_id: WorknodeId) -> Wait | None:
     return _derived(context, task_id, target, milliseconds(delivery.judged_hlc))
 
 
+def troubled(context: Context) -> list[WorknodeId]:
+    """
+    Return the deliveries whose wait may need a person, without reading those of a moving queue.
+
+    A derived wait gets worse only with age. So if the oldest of some alike deliveries is merely
+    queued, and not because of a prerequisite, so are the others.
+    """
+    backlog = context.node.tasks
+    found, groups = QueueIndex.of(context.node).alike()
+    for group in groups:
+        oldest = next((task for task in group if not backlog.prerequisites(task)), None)
+        wait = oldest and wait_of(context, oldest)
+        if not wait or wait["code"] != "queued":
+            found += group
+    return sorted(found, key=lambda task: (backlog.urgency(task), task))
+
+
 def _unless_left(context: Context, task_id: WorknodeId, target: Target, wait: Wait) -> Wait:
     """Return a recorded *wait*, corrected if the lander that would end it has itself ended."""
     replica, landers = context.node.replica, list(presences(context, task_id, target))
-    cell = replica.store.cell(task_id, (NS_PLAIN, _WAITING, REGISTER))
+    cell = replica.store.cell(task_id, (NS_PLAIN, WAITING, REGISTER))
     last = _last_lander(context, target, landers)
     # A released lander may have recorded it, and be waiting to try again.
     if last is None or not (
@@ -236,8 +252,8 @@ def _claimants(context: Context, target: Target) -> list[NodeKey]:
 
 def clear_writes(context: Context, task_id: WorknodeId) -> list[Write]:
     """Return the write that ends a recorded wait, if there is one."""
-    is_waiting = mapping_at(context.node.replica, task_id, _WAITING)
-    return [SetRegister(task_id, NS_PLAIN, _WAITING, None)] if is_waiting else []
+    is_waiting = mapping_at(context.node.replica, task_id, WAITING)
+    return [SetRegister(task_id, NS_PLAIN, WAITING, None)] if is_waiting else []
 
 
 async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
@@ -254,7 +270,7 @@ async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
     if attempt is None:
         short = short_id(replica, task_id)
         raise Conflict(f"task {short} has no work that could wait", hint=f"see: mesh show {short}")
-    stored = mapping_at(replica, task_id, _WAITING)
+    stored = mapping_at(replica, task_id, WAITING)
     wait = {name: value for name, value in args.items() if name != "node"}
     wait["attempt"] = attempt.attempt
     writes = clear_writes(context, task_id) if args["code"] is None else []
@@ -265,7 +281,7 @@ async def record(context: Context, args: LandingWaitArgs) -> Wait | None:
         is_repeated = shown is not None and shown["code"] == TARGET_FAILING
     if args["code"] is not None and not is_repeated:
         wait |= {"by": caller_name(context), "at_ms": context.node.now().wall_ms}
-        writes = [SetRegister(task_id, NS_PLAIN, _WAITING, from_json(wait))]
+        writes = [SetRegister(task_id, NS_PLAIN, WAITING, from_json(wait))]
     if writes:
         await context.submit(writes)
     return wait_of(context, task_id)

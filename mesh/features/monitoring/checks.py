@@ -166,6 +166,7 @@ def _problem(found: Found) -> Problem:
 
 async def _landing(node: Node, _: str) -> list[Problem]:
     await node.settled()
+    context = Context(node, is_running=True)
     return [
         Problem(
             cause["key"],
@@ -173,7 +174,7 @@ async def _landing(node: Node, _: str) -> list[Problem]:
             cause["hint"] or "see mesh report",
             cause["code"] in SEPARATE,
         )
-        for cause in await causes(Context(node, is_running=True), node.replica.store.root)
+        for cause in await causes(context, node.replica.store.root, for_alerts=True)
         if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused"}
     ]
 

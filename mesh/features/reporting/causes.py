@@ -15,7 +15,7 @@ from mesh.features.index.service import index_for
 from mesh.features.index.subtrees import inside
 from mesh.features.landing.target_state import Finding, TargetState, target_states
 from mesh.features.landing.unpublished import unpublished
-from mesh.features.landing.waits import PULL_REQUEST
+from mesh.features.landing.waits import PULL_REQUEST, troubled
 from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.survey import Survey
@@ -76,12 +76,15 @@ class Cause(Wait):
     tasks: list[WaitingTask]
 
 
-async def causes(context: Context, root: WorknodeId, survey: Survey | None = None) -> list[Cause]:
+async def causes(
+    context: Context, root: WorknodeId, survey: Survey | None = None, *, for_alerts: bool = False
+) -> list[Cause]:
     """
     Return the causes of the waits at and below *root*, those that need a person first.
 
     Without a *survey* of *root*, stored alerts are left out, and of the tasks only deliveries are
-    looked at, so that the cost is not O(open tasks).
+    looked at, so that the cost is not O(open tasks). *for_alerts* also leaves out the deliveries of
+    a moving queue, which can only have causes that raise no alert.
     """
     node, slices = context.node, TimeSlices(context.node)
     await refresh_backlog(node, slices)
@@ -98,7 +101,12 @@ async def causes(context: Context, root: WorknodeId, survey: Survey | None = Non
     if survey:
         groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))
-    deliveries = filter(is_inside, node.tasks.parked(Stage.LANDING, Stage.REVIEW))
+    parked = (
+        [*troubled(context), *node.tasks.parked(Stage.REVIEW)]
+        if for_alerts
+        else node.tasks.parked(Stage.LANDING, Stage.REVIEW)
+    )
+    deliveries = filter(is_inside, parked)
     for task in survey.tasks if survey else deliveries:
         found = survey.found.get(task) if survey else waits.of(task)
         if found and found.wait["code"] not in _ROUTINE:

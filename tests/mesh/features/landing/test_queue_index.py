@@ -12,7 +12,7 @@ from attrs import evolve
 
 from mesh.core.errors import Conflict, NotFound, Precondition
 from mesh.features.agents import claim_views
-from mesh.features.landing import queue_watch, records
+from mesh.features.landing import queue_watch, records, waits
 from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.waits import lander_claim
 from mesh.features.tasks import stacking
@@ -27,6 +27,7 @@ from tests.mesh.features.reporting.deliveries import (
     deliver,
     delivered,
     land,
+    problems,
     proposed,
 )
 
@@ -111,8 +112,9 @@ async def test_the_limit_counts_only_unclaimed_deliveries(tmp_path):
 
 async def test_a_landing_reads_as_much_however_many_wait(tmp_path, reads):
     async with mesh_of(tmp_path) as members:
-        anna, costs = members.anna, []
+        anna, costs, pulls = members.anna, [], 0
         for count in (8, 40):
+            pulls += count
             for number in range(count):
                 await delivered(anna, "Task")
                 await proposed(anna, "Pull", 100 * count + number)
@@ -123,10 +125,23 @@ async def test_a_landing_reads_as_much_however_many_wait(tmp_path, reads):
                 assert await listed(anna, claimed=True) == [head]
                 assert len(await listed(anna, pull_request=True, limit=4)) == 5
                 assert await anna.do("ready", "agent", claim=True, stack="main") is None
+                assert len(waits.troubled(anna.context)) == 1 + pulls
                 await land(anna, head)
             costs.append(len(reads))
         # Landers' claims are sampled once a second, which may read one more record.
         assert 0 < costs[1] <= costs[0] + 2
+
+
+async def test_a_queue_without_a_lander_is_troubled_as_a_whole(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as members:
+        anna = members.anna
+        tasks = [await delivered(anna, name) for name in "abc"]
+        assert not await problems(anna, "landing")
+        await as_lander(anna, "wait", tasks[2], code="offline", message="away", needs_person=True)
+        assert list(map(id_text, waits.troubled(anna.context))) == tasks[2:]
+        monkeypatch.setattr(waits, "NO_LANDER_MS", 0)
+        assert list(map(id_text, waits.troubled(anna.context))) == tasks
+        assert len(await problems(anna, "landing")) == 2
 
 
 async def test_a_stack_is_read_in_linear_work(tmp_path, reads, monkeypatch):
