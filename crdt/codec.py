@@ -55,6 +55,9 @@ _SLOTS_PER_BYTE_MAX: Final = 4
 # Input this short claims at most 170 KB, no more than the unpacker's stack of short arrays.
 _UNCOUNTED_BYTES_MAX: Final = 256
 
+# Up to this size, a plain walk checks a value faster than a search of its bytes and `_check`.
+_WALKED_BYTES_MAX: Final = 4_096
+
 #: The greatest length that a header can declare.
 _LENGTH_MAX: Final = 2**32 - 1
 # The unpacker nests at most 1,024 deep, so arrays of this length claim at most 41 MB.
@@ -89,6 +92,8 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
             nests too deeply.
     """
     data = _pack_checked(value)
+    if len(data) <= _WALKED_BYTES_MAX and _are_plain((value,), depth_max):
+        return data
     is_suspect = _OUT_OF_RANGE.search(data) is not None
     if is_suspect or type(value) not in _SCALARS:
         _check(value, depth_max, ranges=is_suspect)
@@ -96,7 +101,7 @@ def encode(value: object, *, depth_max: int = DEPTH_MAX) -> bytes:
 
 
 def encode_valid(value: object) -> bytes:
-    """Like `encode`, in a third of the time, for a small value whose parts were checked before."""
+    """Like `encode` without its checks, for a small value whose parts were checked before."""
     return _pack_checked(value)
 
 
@@ -203,6 +208,8 @@ def check(value: Value, data: bytes, *, depth_max: int = DEPTH_MAX) -> None:
     Raises:
         CodecError: *value*, which was unpacked from *data*, is outside the format.
     """
+    if len(data) <= _WALKED_BYTES_MAX and _are_plain((value,), depth_max):
+        return
     is_suspect = _OUT_OF_RANGE.search(data) is not None
     if is_suspect or type(value) is tuple:
         _check(value, depth_max, ranges=is_suspect)
@@ -240,6 +247,20 @@ def _unpack(data: bytes, *, length_max: int = _LENGTH_MAX) -> Value:
         reason = f"{type(error).__name__}: {error}"[:200]
         raise CodecError(f"{len(data)} bytes are not MessagePack: {reason}") from error
     return value
+
+
+def _are_plain(items: tuple[object, ...], depth_max: int) -> bool:
+    """Whether all *items* are certainly valid. If not, `_check` decides, and finds the reason."""
+    for item in items:
+        if type(item) is int:
+            if not INT_MIN <= item <= INT_MAX:
+                return False
+        elif type(item) is tuple:
+            if not (depth_max and _are_plain(item, depth_max - 1)):
+                return False
+        elif type(item) not in _SCALARS:
+            return False
+    return True
 
 
 def _check(value: object, depth_max: int, *, ranges: bool) -> None:
