@@ -455,8 +455,8 @@ BREAKS: Final = (
         "landing",
         "a lander does not look for its task on the target",
         "mesh/worker/git/trailers.py",
-        "    if len(found) < 3:\n",
-        "    if found:\n",
+        "        if repository.contains(tip, commit):\n",
+        "        if not repository.contains(tip, commit):\n",
         _nights("lost_push"),
     ),
     Break(
