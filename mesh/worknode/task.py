@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_PLAIN, NS_PLAN
+from capability.ops import NS_PLAIN, NS_PLAN, OP_REGISTER, OP_RELEASE
 from capability.values import TAG_INSTANT
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -24,7 +24,7 @@ from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
 from mesh.worknode.cancellation import CANCELLED, standing_cancellation
-from mesh.worknode.delivery import QUESTION, delivery_of
+from mesh.worknode.delivery import DELIVERED, QUESTION, delivery_of
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import gate_cells
@@ -223,14 +223,26 @@ def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
         if task_state.highest_attempt and status not in ENDED
         else None
     )
-    if delivery is None:
-        return status, None
-    if delivery.is_current:
+    if delivery is not None and delivery.is_current:
         return status, delivery.stage
-    # A validator of 0.1.0 rejects without clearing the status that the delivery has set.
-    if status == "in_progress" and task_state.holder is None and task_state.last[0] == delivery.hlc:
-        return "pending", None
+    if status == "in_progress" and task_state.holder is None:
+        # A validator of 0.1.0 rejects without clearing the status that the delivery has set.
+        is_rejected = delivery is not None and task_state.last[0] == delivery.hlc
+        if is_rejected or _was_marked_for_delivery(record, task_state):
+            return "pending", None
     return status, None
+
+
+def _was_marked_for_delivery(record: Worknode, task_state: TaskState) -> bool:
+    """
+    Return whether the status is the one that a lander sets as it releases a delivery.
+
+    That can be later than the delivery's return on the other side of a partition.
+    """
+    if (NS_PLAIN, DELIVERED, REGISTER) not in record.cells or not task_state.last:
+        return False
+    latest = {step.code for step in record.steps if step.hlc == task_state.last[0]}
+    return latest >= {OP_RELEASE, OP_REGISTER}
 
 
 def is_proposed(record: Worknode) -> bool:

@@ -245,6 +245,24 @@ def test_work_is_flagged_for_corrections_from_across_a_partition_whenever_they_w
     assert alerted(job) == alerted(ben) == {*early, *late, returned}
 
 
+def test_a_returned_task_runs_again_although_a_lander_had_it_across_a_partition(nodes):
+    ben, job = nodes.client(PERSON, "ben"), nodes.client(JOB)
+    taken_back, rejected = tasks = [job.new("Cache") for _ in range(2)]
+    for task in tasks:
+        deliver(job, begin(job, task))
+    with nodes.cut_off("ben"):
+        assert tell(ben, taken_back, now=True) == "returned"
+        ben.call("landing_reject", {"node": rejected, "commit": COMMIT, "reason": "It fails."})
+        for task in tasks:
+            job.call("landing_claim", {"node": task, "commit": COMMIT})
+            job.call("landing_release", {"node": task})
+    assert {one.stage(task) for one in (ben, job) for task in tasks} <= {"ready", "waiting"}
+    assert job.call("claim", {"node": taken_back})["stage"] == "running"
+    # A person can still say that they work on it.
+    ben.call("update", {"node": rejected, "set": [["status", "in_progress"]]})
+    assert ben.stage(rejected) == "running"
+
+
 def test_a_worker_that_records_nothing_has_only_what_came_before_its_claim(nodes):
     ana, job = nodes.client(PERSON), nodes.client(JOB)
     before, during = ana.new("Before"), ana.new("During")
