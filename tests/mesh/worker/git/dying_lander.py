@@ -19,7 +19,7 @@ from mesh.worker.git.process import Git
 from mesh.worker.landing import lander
 
 STEPS = {
-    *("fetch", "add", "merge", "push", "bundle", "update-ref", "remove"),
+    *("fetch", "add", "merge", "commit-tree", "push", "bundle", "update-ref", "remove"),
     *(
         "landing_claim",
         "attach",

@@ -29,9 +29,12 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
     [
         (
             "origin",
-            {"fetch", "landing_claim", "merge", "landing_receipt", "push", "landing_accept"},
+            {"fetch", "landing_claim", "commit-tree", "landing_receipt", "push", "landing_accept"},
         ),
-        ("mesh", {"fetch", "landing_claim", "merge", "bundle", "lander_advance", "landing_accept"}),
+        (
+            "mesh",
+            {"fetch", "landing_claim", "commit-tree", "bundle", "lander_advance", "landing_accept"},
+        ),
     ],
 )
 def test_each_step_can_be_the_last(
@@ -47,6 +50,8 @@ def test_each_step_can_be_the_last(
         agent, lander = (Worker.of(client, clone(origin, name), shell, **options) for name in "ab")
         if via == "mesh":
             lander.take_role()
+        # A clone's first fetch has a step of its own, which would shift the numbers of the others.
+        lander.lander.remote.fetch(client)
         for step in count(1):
             titles.append(f"Task {step}")
             # With no retries, any attempt that the crash costs would fail the task.
