@@ -45,6 +45,8 @@ def test_each_step_can_be_the_last(
         Home(running.home), process, "test", threading.Event(), lines.append, lines.append
     )
     options = {"branch": "main", "via": via, "check": "true"}
+    arguments = ["--home", str(running.home), "land", "main", "--via", via]
+    arguments += ["--check", "true", "--until-empty"]
     last_steps, titles = set(), []
     with closing(Shell(60)) as shell:
         agent, lander = (Worker.of(client, clone(origin, name), shell, **options) for name in "ab")
@@ -57,25 +59,8 @@ def test_each_step_can_be_the_last(
             # With no retries, any attempt that the crash costs would fail the task.
             task = client.call("create", {"title": titles[-1], "set": [["max_retries", 0]]})["id"]
             agent.do(task, f"echo {step} >> shared")
-            arguments = [
-                "--home",
-                str(running.home),
-                "land",
-                "main",
-                "--via",
-                via,
-                "--check",
-                "true",
-            ]
             run = subprocess.run(
-                [
-                    sys.executable,
-                    "-m",
-                    "tests.mesh.worker.git.dying_lander",
-                    str(step),
-                    *arguments,
-                    "--until-empty",
-                ],
+                [sys.executable, "-m", "tests.mesh.worker.git.dying_lander", str(step), *arguments],
                 cwd=lander.clone,
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 capture_output=True,
