@@ -30,11 +30,24 @@ from mesh.worker.shell import ShellResult, command_of, mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.changes import StartingPoint
+    from mesh.features.landing.queue import QueuedDelivery
 
 #: How often a job looks for a free check worktree.
 _POLL_S: Final = 0.5
 _MOVING: Final = frozenset({"queued", "checking"})
 _CAUSE_CHARACTERS_MAX: Final = 300
+
+
+def _moving(queue: list[QueuedDelivery]) -> set[str]:
+    """Return the deliveries that wait only for landers, as do all that they are stacked on."""
+    moving, count = set[str](), -1
+    while count < len(moving):
+        count = len(moving)
+        for row in queue:
+            is_free = row["wait"] is None or row["wait"]["code"] in _MOVING
+            if is_free and moving.issuperset(row["after"]):
+                moving.add(row["id"])
+    return moving
 
 
 @frozen
@@ -60,15 +73,7 @@ class EarlyCheck:
         stacked = {other["id"] for other in start["prerequisites"] if other["is_stacked"]}
         if stacked and not self.uses_pull_requests:
             # Behind a moving queue the lander checks as soon, and a stack must not wait for that.
-            queue, moving = client.call("landing_queue", self.lander.target.selection), set[str]()
-            for _ in queue:
-                moving |= {
-                    other["id"]
-                    for other in queue
-                    if (other["wait"] is None or other["wait"]["code"] in _MOVING)
-                    and moving.issuperset(other["after"])
-                }
-            stacked -= moving
+            stacked -= _moving(client.call("landing_queue", self.lander.target.selection))
         return any(client.call("show", {"node": task})["stage"] != "done" for task in stacked)
 
     def apply(self, assignment: Assignment, change: Change, report: Report) -> Report:
