@@ -32,6 +32,9 @@ OnReady = Callable[[Mapping[str, Any]], None]
 #: collection took a seventh of the time spent applying entries. This costs 1 MB. It is set only
 #: here, because an embedded node does not own its interpreter.
 COLLECT_AFTER: Final = (50_000, 20, 100)
+#: The commit thread waits this long for the interpreter's lock after each statement, while the
+#: event loop computes. Python's default is 5 ms.
+SWITCH_S: Final = 0.001
 #: How often the node checks that its home still exists.
 HOME_CHECK_S: Final = 10.0
 
@@ -178,7 +181,7 @@ async def _run(
                 manager.notify("READY=1", f"STATUS=node {node.node_key.hex()[:8]} is up")
                 # Import these after reporting readiness; calls queue at the socket meanwhile.
                 _start_services(node, options.backup_folder, nursery)
-                enable_gc()
+                tune_interpreter()
                 # Returns after `stop`, once the last responses are sent.
                 await serve(node, listener, stop, web)
                 manager.notify("STOPPING=1")
@@ -191,10 +194,11 @@ def _report_bootstrap(report: Report, received: int) -> None:
     report(f"received {size(received)} of the log")
 
 
-def enable_gc() -> None:
-    """Enable garbage collection, exempting everything that was loaded at the start."""
+def tune_interpreter() -> None:
+    """Enable garbage collection, exempting what was loaded at the start; switch threads often."""
     gc.set_threshold(*COLLECT_AFTER)
     gc.freeze()
+    sys.setswitchinterval(SWITCH_S)
     gc.enable()
 
 

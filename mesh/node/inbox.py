@@ -22,7 +22,7 @@ from typing import Final
 import trio
 
 from crdt.classes import define, field
-from mesh.core.inputs import Input, Received
+from mesh.core.inputs import Input, Received, Seal
 from mesh.core.limits import INBOX_MAX
 
 #: Maximum queued bytes from all links together. An estimate: eight maximum-size messages, so that
@@ -203,6 +203,9 @@ class Inbox:
     def charge(self, item: Input, cost_ms: int) -> None:
         """Add the time spent processing *item* to its source's total, for fair queueing."""
         self.served_s = perf_counter()
+        if isinstance(item, Seal) and item.is_snapshot_only:
+            # Local clients would otherwise wait until every peer has used as much.
+            return
         if self._count:
             source = _source(item)
             self._used_ms[source] = self._used_ms.get(source, self._served_ms) + cost_ms

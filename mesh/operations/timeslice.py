@@ -44,6 +44,9 @@ class TimeSlices:
         if self.is_background:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
+        if self.is_background:
+            # Computing during a commit would keep the interpreter's lock from the commit thread.
+            await self.node.settled()
         self._began_s = perf_counter()
 
 

@@ -6,7 +6,7 @@ import trio
 import trio.testing
 
 from mesh.core.effects import Effect
-from mesh.core.inputs import Found, Input, LinkClosed, Now, Received, Submit, SyncNow
+from mesh.core.inputs import Found, Input, LinkClosed, Now, Received, Seal, Submit, SyncNow
 from mesh.node.driver import Driver
 from mesh.node.inbox import LINK_BYTES_MAX, LINK_ITEMS_MAX, Inbox
 from tests.mesh.node.helpers import EchoEngine, bench
@@ -87,6 +87,17 @@ async def test_returning_sender_gains_no_credit_and_keeps_its_debt() -> None:
     await inbox.put(Received(3, b""))
     await inbox.put(Received(3, b""))
     assert spend(inbox, 3, {2: 1, 3: 10}).count(3) == 1
+
+
+def test_a_periodic_snapshot_does_not_put_local_calls_behind_the_peers() -> None:
+    inbox = Inbox()
+    inbox.push(Seal(1, is_snapshot_only=True))
+    for _ in range(100):
+        inbox.push(Received(1, b""))
+    inbox.charge(inbox.pop(), 300)
+    assert spend(inbox, 1, {1: 1}) == [1]
+    inbox.push(SyncNow(2))
+    assert SyncNow(2) in (inbox.pop(), inbox.pop())
 
 
 async def test_requeued_message_is_first_regardless_of_its_source_usage() -> None:

@@ -29,6 +29,10 @@ TAIL_SHARE: Final = 1_000
 PAUSE_FACTOR: Final = 50
 #: The longest pause; the first snapshot takes longer than later ones.
 PAUSE_S_MAX: Final = 60.0
+#: The snapshot itself stops the node for 0.1 ms per entry that came during its preparation, so the
+#: preparation is repeated while there are more than this many.
+UNPREPARED_MAX: Final = 500
+ROUNDS_MAX: Final = 4
 
 
 @define(eq=False)
@@ -74,8 +78,14 @@ async def _prepare(node: Node) -> None:
     slices = TimeSlices(node)
     # The snapshot itself finds the same damage, and has the state rebuilt.
     with suppress(DamagedRecord):
-        for _ in prepare_snapshot(node.replica.entry_store):
-            await slices.next()
+        for _ in range(ROUNDS_MAX):
+            before = node.replica.table.last
+            for _ in prepare_snapshot(node.replica.entry_store):
+                await slices.next()
+                # As in background work, so that no commit waits for the interpreter's lock.
+                await node.settled()
+            if node.replica.table.last - before <= UNPREPARED_MAX:
+                break
 
 
 async def save_rebuilt(node: Node, report: Report) -> None:

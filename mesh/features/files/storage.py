@@ -70,7 +70,7 @@ class FileStorage:
 
         The first call reads every item in memory, yielding to other trio tasks as it goes.
         """
-        slices = TimeSlices(self.node, is_background)
+        slices = TimeSlices(self.node, is_background, is_deferrable=is_background)
         while True:
             await self.node.settled()
             store = self.node.replica.store

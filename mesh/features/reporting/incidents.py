@@ -74,6 +74,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
             key = task, len(task_messages(node.replica.store, task)), is_cancelled(parent)
             flags[key] = known.flags[key] if key in known.flags else _flags(node.replica, task)
             await slices.next()
+            await node.settled()
         known.flags = flags
     return [
         (task, flag)

@@ -33,6 +33,30 @@ async def test_snapshots_bound_the_log_tail_and_are_rate_limited(
         assert node.replica.snapshot_n == saved
 
 
+@pytest.mark.parametrize(("busy_rounds", "rounds"), [(0, 1), (1, 2), (99, snapshots.ROUNDS_MAX)])
+async def test_a_snapshot_is_prepared_again_while_many_entries_come_meanwhile(
+    tmp_path, monkeypatch, busy_rounds, rounds
+):
+    monkeypatch.setattr(snapshots, "TAIL_ENTRIES_MAX", 1)
+    monkeypatch.setattr(snapshots, "UNPREPARED_MAX", 0)
+    begun = []
+
+    def prepare(entry_store):
+        begun.append(entry_store)
+        yield
+
+    async def write_meanwhile(slices):
+        if not slices.is_background and len(begun) <= busy_rounds:
+            await create(slices.node, "meanwhile")
+
+    monkeypatch.setattr(snapshots, "prepare_snapshot", prepare)
+    monkeypatch.setattr(snapshots.TimeSlices, "next", write_meanwhile)
+    async with open_node(founded(tmp_path / "a"), listen=(), mdns=False) as node:
+        await create(node, "first")
+        await snapshots.SnapshotScheduler(node).save_if_due()
+        assert len(begun) == rounds
+
+
 @pytest.mark.full
 async def test_a_periodic_snapshot_keeps_progress_reports_out_of_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
