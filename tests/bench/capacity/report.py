@@ -108,7 +108,9 @@ def svg(results: Results) -> str:
         parts.append(_text(_LEFT - 6, _y(seconds) + 4, label, "end"))
     parts += [_text(_x(n), _HEIGHT - _BOTTOM + 18, f"{n:,}", "middle") for n in _AGENTS]
     for number, (name, trial) in enumerate(results.items()):
-        runs, colour = trial.steps, _COLOURS[number % len(_COLOURS)]
+        # Short steps often miss a snapshot, so they are no points of the same curve.
+        runs = [step for step in trial.steps if step.is_held] or trial.steps
+        colour = _COLOURS[number % len(_COLOURS)]
         path = "L".join(f"{_x(run.agents)} {_y(run.worst_s)}" for run in runs)
         parts.append(f'<path d="M{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
         parts += [
