@@ -151,7 +151,7 @@ def _in_order(
             yield task_id
     if not args["claimed"]:
         unclaimed = (task_id for task_id in index.ranked(is_callers) if task_id not in claims)
-        yield from islice(filter(is_listed, unclaimed), args["limit"])
+        yield from islice(filter(is_listed, unclaimed), min(args["limit"] or QUEUE_MAX, QUEUE_MAX))
 
 
 def _is_for_writer(stacks: Stacks, task_id: WorknodeId, mode: str | None) -> bool:

@@ -105,6 +105,7 @@ async def test_the_limit_counts_only_unclaimed_deliveries(tmp_path):
         for task in (d, b):
             await as_lander(members.anna, "claim", task)
         assert await listed(members.anna, limit=1) == [d, b, a]
+        assert await listed(members.anna, limit=2**63) == await listed(members.anna)
         # An urgent delivery goes to the head, but not past a claim.
         await members.anna.do("update", node=c, priority="high")
         assert await listed(members.anna, limit=1) == [d, b, c]
