@@ -84,6 +84,8 @@ class _Link:
             await self._wake.wait()
             self._wake = trio.Event()
             output, self._output = self._output, bytearray()
+            # If the trial has just ended, the reader has closed the stream.
+            await trio.lowlevel.checkpoint_if_cancelled()
             await self.stream.send_all(output)
 
     async def ping(self) -> None:
