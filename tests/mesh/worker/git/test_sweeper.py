@@ -44,6 +44,21 @@ def test_an_earlier_attempts_branch_goes_with_the_squashed_task(worker):
     assert not branches(first)
 
 
+def test_a_landed_saved_branch_does_not_end_the_sweeping_of_its_task(worker, monkeypatch):
+    monkeypatch.setattr(sweeper, "PAUSE_S", 0)
+    member = worker(branch="main")
+    task = member.client.new("Task")
+    member.do(task, "touch begun", Outcome.TASK_FAILED)
+    own = branches(member)
+    sh(member.clone, f"git branch {own}.saved-0 origin/main")
+    member.landing.step(member.client)
+    assert branches(member) == own
+    worker("two", branch="main").do(task, "touch finished")
+    member.landing.step(member.client)
+    assert member.client.stage(task) == "done"
+    assert not branches(member)
+
+
 def test_a_check_folder_that_never_got_its_worktree_is_removed(worker):
     member = worker(branch="main")
     folder = member.lander.open_merger(1).worktree.folder.parent
