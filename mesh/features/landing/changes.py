@@ -28,7 +28,7 @@ from mesh.features.landing.records import (
     target_write,
     text_in,
 )
-from mesh.features.landing.revert_records import Reverted, reverted
+from mesh.features.landing.revert_records import Original, Reverted, original_of, reverted
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of
 from mesh.features.tasks.change import CHANGE
@@ -79,6 +79,7 @@ class StartingPoint(TypedDict):
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
         reverted: Its latest landing has been taken back.
+        original: Set if it is a revert.
         place: Set if it builds on a stacked pull request, or has one.
     """
 
@@ -91,6 +92,7 @@ class StartingPoint(TypedDict):
     is_refused: bool
     is_reviewed: bool
     reverted: Reverted | None
+    original: Original | None
     pull_request: PullRequestRecord | None
     place: Place | None
 
@@ -146,6 +148,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "is_refused": _is_refused(context, task_id),
         "is_reviewed": bool(gates_of(context, task_id)),
         "reverted": reverted(replica, task_id),
+        "original": original_of(replica, task_id),
         "pull_request": pull_request,
         "place": Stacks(context).to_build_on(task_id, [other["id"] for other in stack]),
     }

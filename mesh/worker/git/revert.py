@@ -11,7 +11,7 @@ from collections import Counter
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-from mesh.core.errors import Precondition
+from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git.change import Change
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
@@ -108,6 +108,25 @@ def reverse(landed: Change, title: str, summary: str) -> Change:
         f"{landed.base}^{{tree}}", [landed.commit], message, must_sign=True
     )
     return Change(repository, commit, (landed.commit,), landed.commit)
+
+
+def remake(fetched: Remote | None, tip: str, original: Original, title: str) -> str:
+    """
+    Return a new first commit for a returned revert, whose own commit this clone cannot get.
+
+    Without one, its agent would have nothing to finish, and the change would stay on the target.
+    Raises Unavailable unless the target was just *fetched* and has the landing.
+    """
+    if fetched is None:
+        raise Unavailable(
+            "the revert's commit is not here",
+            hint="it needs a worker with --land that can fetch the target",
+        )
+    try:
+        landed = landed_change(fetched, tip, original)
+    except CannotRevert as error:
+        raise Unavailable(f"the revert's commit is not here, and {error.message}") from error
+    return reverse(landed, title, summary_of(original)).commit
 
 
 def summary_of(original: Original) -> str:

@@ -9,7 +9,7 @@ from attrs import frozen
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import Unavailable
-from mesh.worker.git import stack
+from mesh.worker.git import revert, stack
 from mesh.worker.git.change import Change, bases_of, tips_of
 from mesh.worker.git.checkout import WORKED, target_reference
 from mesh.worker.git.pull_branch import since_replaced
@@ -54,11 +54,12 @@ def plan_start(
     if awaited := starting_point["waits_for"]:
         raise Unavailable(f"it builds on {awaited}, which is no longer about to land")
     prerequisites = starting_point["prerequisites"]
+    fetched = None
     if remote is None:
         origin = repository.head()
     else:
         try:
-            origin = remote.fetch(client)
+            origin, fetched = remote.fetch(client), remote
         except Unavailable:
             origin = remote.known_tip()
         else:
@@ -82,6 +83,8 @@ def plan_start(
     earlier = _earlier_work(branch, remote, assignment, starting_point, named)
     if earlier is not None and (repository.contains(origin, earlier) or _is_undone(starting_point)):
         earlier = None
+    if earlier is None and (original := starting_point.get("original")):
+        earlier = revert.remake(fetched, origin, original, task["title"])
     if remote is not None:
         starting_point = {**starting_point, "prerequisites": prerequisites}
         plan = _in_stack if starting_point.get("place") else _on_target

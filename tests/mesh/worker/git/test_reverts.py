@@ -8,7 +8,7 @@ from cli.output import query
 from mesh.core.errors import Denied, Precondition
 from mesh.core.sessions import Process
 from mesh.core.workers import job_session
-from mesh.worker.protocols import Outcome
+from mesh.worker.protocols import Abort, Outcome
 from tests.mesh.worker.git.projects import clone, landed_titles, sh
 
 pytestmark = [pytest.mark.integration, pytest.mark.full]
@@ -105,6 +105,29 @@ def test_a_conflict_goes_to_an_agent_and_dependants_are_named(worker, origin):
     one.end(checkout)
     step(one)
     assert files(origin) == ["c", "shared"] and offered(one) == ["Add a"]
+
+
+def test_a_returned_revert_never_starts_without_its_commit(worker, origin):
+    one, two = (worker(name, branch="main") for name in ("one", "two"))
+    task = landed(one)
+    landed(one, "Extend a", "echo more >> shared", after=[task])
+    step(two)
+    undo = revert(one, task)["revert"]["id"]
+    step(one)
+    sh(one.clone, "mv ../origin.git ../away")
+    with pytest.raises(Abort) as refusal:
+        two.begin(undo)
+    assert refusal.value.report.outcome is Outcome.DEFERRED
+    two.client.call("release", {"node": undo})
+
+    sh(one.clone, "mv ../away ../origin.git")
+    sh(origin, "git branch -D $(git branch --list 'mesh/*')")
+    checkout = two.begin(undo)
+    assert checkout.conflicts == ["shared"] and not (checkout.folder / "a").exists()
+    sh(checkout.folder, "printf 'start\nmore\n' > shared")
+    two.end(checkout)
+    step(one)
+    assert files(origin) == ["shared"] and offered(one) == ["Add a"]
 
 
 @pytest.mark.parametrize("order", [1, -1])
