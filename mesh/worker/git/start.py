@@ -89,11 +89,18 @@ def plan_start(
         starting_point = {**starting_point, "prerequisites": prerequisites}
         plan = _in_stack if starting_point.get("place") else _on_target
         return plan(branch, remote, origin, earlier, starting_point)
-    recorded = starting_point["change"]
+    return _local(branch, task["id"], origin, earlier, starting_point)
+
+
+def _local(
+    branch: TaskBranch, task: str, origin: str, earlier: str | None, starting_point: StartingPoint
+) -> Start:
+    """Plan the start of a task whose commits stay in this clone, whose HEAD is *origin*."""
+    recorded, prerequisites = starting_point["change"], starting_point["prerequisites"]
     foreign = [origin, *(other["commit"] for other in prerequisites)]
     if recorded is not None:
         foreign += recorded["bases"]
-    elif earlier is not None and not name.startswith(prefix_of(task["id"])):
+    elif earlier is not None and not branch.name.startswith(prefix_of(task)):
         foreign.append(earlier)  # What the user's branch had before is not this task's work.
     return Start(branch, earlier or origin, list(map(_merge_of, prerequisites)), foreign, earlier)
 
