@@ -158,7 +158,8 @@ class Forge:
         return self._is_green(number) and not self._is_disputed(number)
 
     def _is_told(self, number, words):
-        waits = (view["wait"] for view in self.night.judge.shown.values() if view["wait"])
+        views = (*self.night.judge.shown.values(), *self.night.reverts.shown.values())
+        waits = (view["wait"] for view in views if view["wait"])
         return any(re.search(f"#{number} .*{words}", wait["message"]) for wait in waits)
 
     def _merge(self, number, head):

@@ -148,6 +148,8 @@ class Judge:
         if hosts:
             await night.goal.look(hosts[0])
             await night.reports.look(hosts[0])
+        if hosts and night.forge and night.site.rules.has_queue:
+            await night.reverts.look(hosts[0])
         # The other node may not have heard of a goal's subtasks.
         for task in list(night.tasks) if hosts else ():
             if hosts[0] is not night.machines[0].host and night.tasks[task] not in night.planned:

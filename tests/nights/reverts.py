@@ -21,6 +21,7 @@ class Reverts:
         conflicts: The task `builder` edits a file of `regret`, so that an agent must help.
         is_dropped: The person cancels the task after asking for the revert.
         ids: By title.
+        shown: What `mesh show` last said of each, if a forge's queue may need a person for it.
     """
 
     def __init__(self, night):
@@ -29,6 +30,7 @@ class Reverts:
         self.conflicts = self.random.random() < 0.5 and night.options.agent is not None
         self.is_dropped = self.random.random() < 0.25
         self.is_open, self.ids, self._asked = self.is_drawn, {}, trio.Event()
+        self.shown = {}
 
     async def state(self, host):
         for title in ("regret", "builder") * self.is_drawn:
@@ -65,6 +67,11 @@ class Reverts:
         for title in self.ids:
             await self._ended(night.machines[0].host, title)
         self.is_open = False
+
+    async def look(self, host):
+        for task in list(self.ids.values()):
+            with suppress(MeshError):
+                self.shown[task] = await host.do("show", node=task)
 
     async def _ended(self, host, title):
         while True:
