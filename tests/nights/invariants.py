@@ -13,6 +13,7 @@ from collections import Counter
 import trio
 from attrs import define, field
 
+from mesh.core.errors import MeshError, NotFound
 from mesh.operations.specs import OPERATIONS
 from tests.nights.programs import BREAKS_CHECK
 
@@ -156,7 +157,13 @@ class Judge:
                 continue
             last = self.shown.get(task)
             if last is None or last["stage"] not in _ENDED or not night.faults_left:
-                view = self.shown[task] = await hosts[0].do("show", node=task)
+                try:
+                    view = self.shown[task] = await hosts[0].do("show", node=task)
+                except MeshError as error:
+                    # A node that was cut off from the start knows no task at all.
+                    if error.code != NotFound.code or is_connected:
+                        raise
+                    continue
                 if last is None or _state(last) != _state(view):
                     night.log("show", f"{task}: {_state(view)}")
         suspicions = dict(self._suspicions()) if is_connected else {}
