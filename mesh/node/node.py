@@ -314,6 +314,10 @@ class Node:
         """Wait for any database commit in progress, so that the caller reads only durable state."""
         await self._parts.driver.settled()
 
+    async def durable(self) -> None:
+        """Like `settled`, but inside `one_entry` it also waits for the caller's own writes."""
+        await self._parts.driver.readers.settled()
+
     def distrust(self, error: MeshError) -> None:
         """Schedule a rebuild of the node's state from its log, as the caller found it corrupt."""
         self._parts.driver.distrust(error)

@@ -231,7 +231,8 @@ class Index:
 
     async def _enqueue_changes(self, slices: TimeSlices) -> int:
         while True:
-            await self.node.settled()
+            # Opening reads the log, which lacks the entry of a write window.
+            await (self.node.settled() if self.is_open else self.node.durable())
             with self._guarded():
                 self._attach()
                 if self._opening is None:

@@ -5,6 +5,7 @@ import trio
 from attrs import evolve
 
 from mesh.core.errors import Precondition, UsageError
+from mesh.features.index.service import current_index, index_of
 from mesh.features.tasks import claim_reaper, worker_queue
 from mesh.features.tasks.running_commands import RunningCommands
 from tests.mesh.features.members import Member, mesh_of, until
@@ -43,6 +44,18 @@ async def test_usage_a_long_result_and_the_claim_of_a_dependant_share_one_entry(
         await mesh.agree(anna, ben)
         assert (await ben.do("show", node=task))["result"]["document"]
         assert (await ben.do("show", node=dependant))["stage"] == "running"
+
+
+async def test_a_failure_may_be_the_first_use_of_the_index_after_a_restart(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        task = await claimed(mesh.anna)
+        await current_index(mesh.anna.node)
+        index_of(mesh.anna.node).close()
+        await mesh.close("anna")
+        anna = await mesh.open("anna")
+        calls = [["fail", {"node": task, "reason": "too hard"}]]
+        finished = await anna.do("worker_finish", "job", node=task, attempt=1, calls=calls)
+        assert finished["state"] == "failed"
 
 
 async def test_a_repeated_call_writes_nothing_and_returns_the_claim_even_unasked(tmp_path):
