@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import define, evolve
 
-from mesh.core.errors import Conflict, MeshError
+from mesh.core.errors import Conflict, MeshError, Precondition
 from mesh.core.workers import ClaimState
 from mesh.storage import spool
 from mesh.worker.attempt import final_call
@@ -116,8 +116,11 @@ class OutcomeSender:
             return
         self._is_stepwise = True
         for record in self.report.records[self._records_sent :]:
-            self._send(record)
+            refusal = self._send(record)
             self._records_sent += 1
+            if record.operation == "gate_verdict" and refusal and refusal.code == Precondition.code:
+                # The delivery or its gates have changed meanwhile, which is not the check's fault.
+                self.report = evolve(self.report, outcome=Outcome.DEFERRED, text=refusal.message)
         while (final := self._final()) is not None:
             refusal = self._conclude(final)
             if refusal is None or final.operation not in {"done", "ask"}:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, TypedDict
 
-from capability.ids import CLASS_SHARED, TRASH, WorknodeId
+from capability.ids import CLASS_SHARED, TRASH, WorknodeId, worknode_id
 from capability.ops import NS_PLAN
 from crdt.cells import REGISTER, Dot, RegisterCell
 from crdt.classes import frozen
@@ -124,6 +124,11 @@ def _parent_at(store: Store, worknode_id: WorknodeId, hlc: int | None) -> Workno
         return max(moves, key=lambda move: move.key).parent
     origin = store.origins.get(worknode_id)
     return None if origin is None else origin.parent
+
+
+def check_id(task_id: WorknodeId, attempt: int) -> WorknodeId:
+    """Return the id of the subtask that runs the gates on the delivery of an attempt."""
+    return worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(attempt).encode())
 
 
 def checked_task(store: Store, worknode_id: WorknodeId) -> WorknodeId | None:

@@ -45,7 +45,7 @@ from mesh.worknode.delivery import (
     LANDED,
     OVERRIDE,
 )
-from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
+from mesh.worknode.gates import check_id, checked_task, gates_at, gates_over, lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -159,7 +159,12 @@ def _check_completion(
         return
     if (checked := checked_task(store, task_id)) is not None:
         delivery = current_delivery(replica, checked)
-        is_due = delivery is not None and ATTESTED in delivery.missing
+        # The check of a delivery that another has replaced can never get a verdict.
+        is_due = (
+            delivery is not None
+            and ATTESTED in delivery.missing
+            and task_id == check_id(checked, delivery.attempt)
+        )
         if is_due and not store.task_state(checked).is_ended and checked not in ended:
             raise Precondition(
                 f"task {short} has not passed its gates",

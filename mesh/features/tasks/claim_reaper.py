@@ -36,6 +36,7 @@ from mesh.features.tasks.claim_outcomes import (
     end_unfinished,
     release_count,
 )
+from mesh.features.tasks.missed_checks import reopen_missed_checks
 from mesh.features.tasks.own_claims import ClaimWatch
 from mesh.features.tasks.refusals import RefusalIndex
 from mesh.features.tasks.reruns import CRASHED, rerun_writes
@@ -57,6 +58,8 @@ from mesh.worknode.text import id_text
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 REAP_S: Final = 1.0
+#: How often missed checks are sought. Only a partition leaves any.
+MISSED_CHECKS_S: Final = 30.0
 #: How long an agent stays listed after its process has ended: a week. A guess.
 ENDED_S: Final = 604_800
 #: How often ended agents are archived and old attempt logs are deleted.
@@ -78,6 +81,7 @@ async def run_reaper(node: Node) -> None:
     """Periodically end the claims of dead local agents and archive them, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, REAP_S)
+        nursery.start_soon(_repeat, node, reopen_missed_checks, MISSED_CHECKS_S)
         nursery.start_soon(_repeat, node, archive_ended_agents, TIDY_S)
 
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypedDict
 
-from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ids import WorknodeId
 from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
 from capability.permissions import APPROVE, WRITE
 from capability.values import TAG_PAIRS, Value
@@ -65,7 +65,7 @@ from mesh.worknode.delivery import (
     Delivery,
     Verdict,
 )
-from mesh.worknode.gates import CHECK_KEY, VALIDATE, checked_task, lineage
+from mesh.worknode.gates import CHECK_KEY, VALIDATE, check_id, checked_task, lineage
 from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
@@ -180,7 +180,7 @@ async def deliver(
         "needs": sorted(required),
     }
     await context.submit(_delivery_writes(context, task_id, claim, result, document))
-    return _check_id(task_id, claim.attempt) if ATTESTED in required else None
+    return check_id(task_id, claim.attempt) if ATTESTED in required else None
 
 
 async def deliver_breakdown(
@@ -222,13 +222,9 @@ def _delivery_writes(
     return writes
 
 
-def _check_id(task_id: WorknodeId, attempt: int) -> WorknodeId:
-    return worknode_id(task_id, CLASS_SHARED, CHECK_KEY + str(attempt).encode())
-
-
 def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
     """Return the writes that offer validators the check of a delivery, again if it has ended."""
-    replica, check = context.node.replica, _check_id(task_id, attempt)
+    replica, check = context.node.replica, check_id(task_id, attempt)
     if replica.store.exists(check):
         is_ended = replica.store.task_state(check).is_ended
         return [SetRegister(check, *STATUS, "pending")] if is_ended else []
@@ -442,7 +438,7 @@ def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
     delivery = current_delivery(replica, task_id)
     if delivery is None or replica.store.task_state(task_id).is_ended:
         return False
-    return check == _check_id(task_id, delivery.attempt) and ATTESTED in delivery.missing
+    return check == check_id(task_id, delivery.attempt) and ATTESTED in delivery.missing
 
 
 async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:

@@ -21,7 +21,10 @@ from tests.released.release import ReleasedMachine
 
 
 def deliver(
-    home: Path, monkeypatch: pytest.MonkeyPatch, *answers: str | MeshError | None
+    home: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    *answers: str | MeshError | None,
+    record: str = "usage_record",
 ) -> tuple[list[str], OutcomeSender]:
     """Deliver a result to an old node that gives these answers; a string is a claim state."""
     sent, script = [], iter(answers)
@@ -37,7 +40,7 @@ def deliver(
     monkeypatch.setattr(Connection, "_call_once", call_once)
     connection = Connection(Home(home), identity(os.getpid()), "s", threading.Event(), print, print)
     task: Any = {"id": "task", "short": "task"}
-    report = Report(Outcome.DONE, "result", records=(Call("usage_record", {}),))
+    report = Report(Outcome.DONE, "result", records=(Call(record, {}),))
     sender = OutcomeSender(connection, Assignment(task, 1, connection), report, home, has_run=True)
     assert sender.run() and not list(spool.files(home))
     return [name for name in sent if name != "worker_status"], sender
@@ -64,6 +67,12 @@ def test_refused_result_fails_the_attempt_with_the_reason(
     answers = (None, "held", Precondition("outside the plan"), "held", None)
     sent, sender = deliver(tmp_path, monkeypatch, *answers)
     assert (sent[-1], sender.report.text) == ("fail", "outside the plan")
+
+
+def test_a_verdict_on_a_replaced_commit_uses_no_attempt(tmp_path, monkeypatch):
+    answers = (Precondition("the submitted commit is another"), "held", None)
+    sent, _ = deliver(tmp_path, monkeypatch, *answers, record="gate_verdict")
+    assert sent == ["gate_verdict", "release"]
 
 
 @pytest.mark.integration

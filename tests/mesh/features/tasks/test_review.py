@@ -8,6 +8,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister
 from mesh.features.tasks import review
+from mesh.features.tasks.missed_checks import reopen_missed_checks
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.delivery import LAND
@@ -248,6 +249,49 @@ async def test_later_move_label_or_gate_reopens_nothing(tmp_path):
         await mesh.do("gate_add", name="late", human=True)
         assert [await stage(mesh, task) for task in (moved, relabelled)] == ["done", "done"]
         assert len((await mesh.do("gate_list"))["unattested"]) == 2
+
+
+async def delivered_apart(members, *, is_checked, releases=0):
+    """Let anna and then ben deliver one task in a partition; return anna, the task, her check."""
+    anna = members.anna
+    await anna.do("gate_add", name="tests", run="true", human=True)
+    task = await anna.new("x")
+    await members.join("ben")
+    await members.close("ben")
+    check = (await deliver(anna, task, commit="a" * 40))["checked_by"]["id"]
+    await anna.do("claim", "val", node=check)
+    if is_checked:
+        await anna.do("gate_verdict", "val", node=check)
+        await anna.do("done", "val", node=check)
+    await members.close("anna")
+    ben = await members.open("ben")
+    for operation in ("claim", "release") * releases:
+        await ben.do(operation, "ada", node=task)
+    await deliver(ben, task, commit="b" * 40)
+    anna = await members.open("anna")
+    await anna.node.find(ben.node.listen_addresses[0], "user")
+    await members.agree(anna, ben)
+    return anna, task, check
+
+
+async def test_the_check_of_a_replaced_delivery_can_end(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna, task, check = await delivered_apart(members, is_checked=False, releases=1)
+        await anna.do("gate_verdict", "val", node=check, commit="a" * 40)
+        assert (await anna.do("done", "val", node=check))["stage"] == "done"
+        assert await stage(anna, task) == "review"
+
+
+async def test_a_check_that_ended_for_a_replaced_delivery_is_offered_again_once(tmp_path):
+    async with mesh_of(tmp_path) as members:
+        anna, task, check = await delivered_apart(members, is_checked=True)
+        assert (await stage(anna, task), await stage(anna, check)) == ("review", "done")
+        await reopen_missed_checks(anna.node)
+        assert await stage(anna, check) == "ready"
+        assert (await anna.do("gate_check", node=check))["commit"] == "b" * 40
+        await bypass(anna, check)
+        await reopen_missed_checks(anna.node)
+        assert await stage(anna, check) == "done"
 
 
 async def test_partition_results_concurrent_with_a_gate_stay_done_and_duplicates_show(tmp_path):
