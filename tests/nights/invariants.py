@@ -13,7 +13,7 @@ from collections import Counter
 import trio
 from attrs import define, field
 
-from mesh.core.errors import MeshError, NotFound
+from mesh.core.errors import NotFound
 from mesh.operations.specs import OPERATIONS
 from tests.nights.programs import BREAKS_CHECK
 
@@ -159,9 +159,9 @@ class Judge:
             if last is None or last["stage"] not in _ENDED or not night.faults_left:
                 try:
                     view = self.shown[task] = await hosts[0].do("show", node=task)
-                except MeshError as error:
+                except NotFound:
                     # A node that was cut off from the start knows no task at all.
-                    if error.code != NotFound.code or is_connected:
+                    if is_connected:
                         raise
                     continue
                 if last is None or _state(last) != _state(view):

@@ -12,6 +12,7 @@ from attrs import define, field
 from mesh.api.background import run_with_restart, services
 from mesh.api.calls import Calls, operation_of, with_status
 from mesh.api.socket.client import NodeError
+from mesh.core.errors import NotFound
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import init_mesh, prepare_join
@@ -98,6 +99,8 @@ class Host:
         request = {"op": operation, "arguments": {"session": "@ana", **arguments}, "tell": False}
         while not (response := self.calls and await self.respond(request, None)):  # noqa: ASYNC110
             await trio.sleep(1)
+        if response.get("error", {}).get("code") == NotFound.code:
+            raise NotFound(response["error"]["message"])
         if "error" in response:
             raise NodeError(response["error"], response["status"])
         return response["data"]
