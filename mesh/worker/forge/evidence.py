@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 #: In polls: the time that CI gets to start, and for which a branch's rules are remembered.
 SETTLE_POLLS: Final = 2
 RULES_POLLS: Final = 20
-#: The merged pull requests that are searched for a sign of CI.
+#: The target's commits, and the merged pull requests, that are searched for a sign of CI.
 _EARLIER_MAX: Final = 5
 
 
@@ -137,7 +137,9 @@ class Evidence:
 
     def _expects_ci(self, seen: Observation) -> bool:
         def earlier() -> Iterator[str]:
-            yield self.server.known_tip()
+            # CI may have skipped the tip, or not have started on it yet.
+            walk = ("--first-parent", f"--max-count={_EARLIER_MAX}", self.server.known_tip(), "--")
+            yield from self.server.repository.git("rev-list", *walk).split()
             # CI that runs only for pull requests leaves no trace on the target.
             merged = self.forge.recently_merged()[:_EARLIER_MAX]
             yield from filter(None, (pull.head for pull in merged))

@@ -21,13 +21,16 @@ def green(team, task):
     team.site.report(team.head(task), "test", "success")
 
 
-@pytest.mark.parametrize("sign", ["on the target", "on an earlier pull request"])
+@pytest.mark.parametrize("sign", ["on the target", "below the tip", "on an earlier pull request"])
 def test_a_missing_ci_result_waits_until_a_writer_releases_it(team, monkeypatch, sign):
     """chdsbd/kodiak 745 and renovatebot/config-help 616: merged before CI had reported."""
     site, (first, task) = team.site, several(team, 2)
     earlier = team.head(first)
     merge = site.merge(1, "squash")
-    site.report(merge if sign == "on the target" else earlier, "test", "success")
+    site.report(earlier if sign == "on an earlier pull request" else merge, "test", "success")
+    if sign == "below the tip":
+        push = "git commit -q --allow-empty -m Later; git push -q origin HEAD:main"
+        sh(team.clone("person"), f"git pull -q origin main; {push}")
     team.worker().land()
     worker = team.worker(merge=True)
     worker.land()
