@@ -64,7 +64,7 @@ class Reverts:
             night.violate("a revert names the tasks that built on it", asked["dependants"])
         if self.is_dropped:
             await host.do("cancel", node=self.ids["regret"])
-        for title in self.ids:
+        for title in reversed(self.ids):
             await self._ended(night.machines[0].host, title)
         self.is_open = False
 
@@ -80,6 +80,16 @@ class Reverts:
                 view = await host.do("show", node=self.ids[title])
                 if view["stage"] in {"done", "cancelled"}:
                     return
+                is_returned = view["wait"] and view["wait"]["code"] == "revert_returned"
+                if is_returned and self.night.options.agent is None:
+                    await self._deliver_again(host, view["id"])
+
+    async def _deliver_again(self, host, task):
+        """No plain command takes a revert that the machine's trouble has had returned."""
+        commit = (await host.do("diff", node=task))["commit"]
+        await host.do("claim", node=task, session="@ben")
+        await host.do("done", node=task, commit=commit, session="@ben")
+        self.night.log("person", f"delivers {task} again")
 
     # -- the agent ------------------------------------------------------------------------------
 
