@@ -86,7 +86,8 @@ class Spare:
     def take(self, commit: str) -> bool:
         """Reserve a spare that can become a checkout of *commit*, if there is one."""
         delete_folder(self._entry)
-        for ready in sorted(self.shelf.glob("ready-*")):
+        # The newest is likely to differ least.
+        for ready in sorted(self.shelf.glob("ready-*"), reverse=True):
             try:
                 ready.rename(self._entry)
             except OSError:
@@ -136,7 +137,7 @@ class Spare:
                 git = self.repository.git.using(GIT_INDEX_FILE=str(entry / "index"))
                 tracked = git(*STRICT, "ls-files", "-z").split("\0")
                 _delete_untracked(entry / "files", set(tracked))
-                entry.rename(self.shelf / f"ready-{_digest(self.folder, entry.stat().st_ino)}")
+                entry.rename(self.shelf / f"ready-{time.time_ns()}-{_digest(self.folder)}")
         delete_folder(entry)
 
     def _signature(self) -> str:
