@@ -7,6 +7,7 @@ import io
 import os
 import random
 import sys
+import tempfile
 import time
 from contextlib import ExitStack, chdir, contextmanager
 from email.message import Message
@@ -68,6 +69,7 @@ class Seams:
     @contextmanager
     def installed(self):
         clock, entropy = self.clock, random.Random(self.night.seed)
+        (temporary := self.night.folder / "tmp").mkdir()
         replaced = [
             # Chance and time.
             (os, "urandom", entropy.randbytes),
@@ -83,6 +85,8 @@ class Seams:
             # The node's threads, which would make the order a matter of speed.
             (trio.to_thread, "run_sync", _without_thread),
             (commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call)),
+            # A worktree is reused only if it is on the clone's file system.
+            (tempfile, "tempdir", str(temporary)),
             # Processes.
             (work, "identity", lambda _: clock.process.identity),
             *((module, "stop_signals", self.stop_signals) for module in (work, landing)),
