@@ -5,6 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from typing import TypedDict
+from weakref import WeakValueDictionary
+
+import trio
 
 from capability.ids import NONCE_BYTES, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
@@ -232,7 +235,21 @@ def _count_subitems(store: Store, task: WorknodeId) -> int:
     return sum(kind not in {"artefact", "result"} for kind in kinds)
 
 
+class _AppendLocks(WeakValueDictionary[WorknodeId, trio.Lock]):
+    """The lock of each item to whose description a call is appending."""
+
+
 async def update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
+    if not args["append"]:
+        return await _update(context, args)
+    # Calls that read the same description would replace each other's paragraph.
+    worknode_id = resolve(context.node.replica, args["node"])
+    async with context.services.get(_AppendLocks).setdefault(worknode_id, trio.Lock()):
+        await context.node.settled()
+        return await _update(context, args)
+
+
+async def _update(context: Context, args: UpdateArgs | EditArgs) -> WorknodeSummary:
     replica = context.node.replica
     worknode_id = resolve(replica, args["node"])
     fields, changes = read_fields(replica, worknode_id), changes_of(args, name_of(context))

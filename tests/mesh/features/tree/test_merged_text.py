@@ -1,6 +1,9 @@
 """Concurrent edits of a description merge identically on every node."""
 
+from functools import partial
+
 import pytest
+import trio
 
 from tests.mesh.features.members import mesh_of
 
@@ -54,3 +57,12 @@ async def test_edits_merge_and_a_conflict_is_flagged_until_it_is_resolved(tmp_pa
         await mesh.agree(anna, ben)
         assert await description(ben, task) == "timeout 75"
         assert not any("_text" in str(row["field"]) for row in await ben.do("history", node=task))
+
+
+async def test_simultaneous_appends_on_one_node_all_stay(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        task, words = await mesh.anna.new("Notes"), [f"word{number}" for number in range(8)]
+        async with trio.open_nursery() as nursery:
+            for word in words:
+                nursery.start_soon(partial(mesh.anna.do, "update", node=task, append=word))
+        assert sorted((await description(mesh.anna, task)).split()) == words
