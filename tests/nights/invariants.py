@@ -107,7 +107,8 @@ class Judge:
     def on_exit(self, process, code):
         """A command may refuse to start. Once it runs, it ends only when it is told to."""
         if not process.has_begun:
-            is_allowed = process.began_among_faults or code == 7
+            was_stopped = code == 0 and process.stopping and process.stopping.is_set()
+            is_allowed = process.began_among_faults or code == 7 or was_stopped
             self._require(is_allowed, "a command starts on a healthy machine", process.name)
         elif not process.stopping.is_set():
             is_batch = self.night.options.until_empty and process.name.endswith("work")
