@@ -49,6 +49,7 @@ class Program:
             name, partial(self.night.models.run, script=self.night.agent.run)
         )
         with self._scope:
+            await trio.lowlevel.checkpoint_if_cancelled()
             self._code = await self.night.project.script(self, script)(self)
             self._news.set()
 
