@@ -79,18 +79,18 @@ def _sweep(lander: Lander, tip: str, branches: dict[str, str]) -> dict[str, str]
     landed = {tip, *rewritten_deliveries(repository, tip), *lander.route.merged_elsewhere}
     commits = "\n".join([*branches.values(), *(f"^{commit}" for commit in landed), ""])
     unlanded = set(repository.git("rev-list", "--ignore-missing", "--stdin", stdin=commits).split())
-    others = {name: commit for name, commit in branches.items() if commit in unlanded}
     # A saved branch may never land, so it does not keep its task among those that are swept.
-    unfinished = {_task_of(name) for name in others if ".saved-" not in name}
+    awaited = {name for name in branches if ".saved-" not in name}
     for name, commit in branches.items():
-        if name not in others:
-            with suppress(MeshError), repository.lock(_task_of(name), wait=False):
+        if commit not in unlanded:
+            with suppress(MeshError), repository.lock(task := _task_of(name), wait=False):
                 # An attempt may have added to it before the lock was taken.
                 if repository.resolve(name) == commit:
                     _delete(repository, name)
-                    if _task_of(name) not in unfinished:
-                        repository.git("update-ref", "-d", f"{WORKED}/{_task_of(name)}")
-    return others
+                    awaited.discard(name)
+                    if task not in map(_task_of, awaited):
+                        repository.git("update-ref", "-d", f"{WORKED}/{task}")
+    return {name: commit for name, commit in branches.items() if commit in unlanded}
 
 
 def _delete(repository: Repository, reference: str) -> None:

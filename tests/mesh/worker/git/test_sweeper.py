@@ -59,6 +59,19 @@ def test_a_landed_saved_branch_does_not_end_the_sweeping_of_its_task(worker, mon
     assert not branches(member)
 
 
+def test_a_landed_branch_that_is_checked_out_is_swept_later(worker, monkeypatch):
+    monkeypatch.setattr(sweeper, "PAUSE_S", 0)
+    member = worker(branch="main")
+    member.do(member.client.new("Task"), "touch made")
+    own = branches(member)
+    sh(member.clone, f"git branch {own}.saved-0 {own}; git worktree add -q ../held {own}")
+    member.landing.step(member.client)
+    assert branches(member).split() == ["+", own]
+    sh(member.clone, "git worktree remove ../held")
+    member.landing.step(member.client)
+    assert not branches(member)
+
+
 def test_a_check_folder_that_never_got_its_worktree_is_removed(worker):
     member = worker(branch="main")
     folder = member.lander.open_merger(1).worktree.folder.parent
