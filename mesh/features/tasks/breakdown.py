@@ -136,8 +136,8 @@ def _views(context: Context, subtasks: Sequence[WorknodeId]) -> list[ProposedSub
 
 def planning_of(context: Context, task: WorknodeId) -> Planning | None:
     """Return what a goal's planner needs to know; None if the task is not a goal."""
-    record = context.node.replica.store.worknodes[task]
-    if not is_goal(record):
+    record = context.node.replica.store.worknodes.get(task)
+    if record is None or not is_goal(record):
         return None
     decision = decision_on(record)
     rejected = decision.subtasks if decision and decision.rejection else ()

@@ -121,6 +121,11 @@ async def test_a_person_can_reject_work_whose_reviewer_never_gave_a_verdict(tmp_
         assert (await anna.do("show", node=task))["waits_for"] == []
 
 
+async def test_the_root_of_a_new_mesh_has_a_brief(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        assert (await mesh.anna.do("brief", node="/"))["planning"] is None
+
+
 async def test_a_brief_has_the_decisions_fixes_and_file_rules_that_apply(tmp_path: Path):
     async with mesh_of(tmp_path) as mesh:
         anna = mesh.anna
