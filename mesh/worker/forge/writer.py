@@ -173,9 +173,10 @@ class Writer:
         ]
         records = (task["pull_request"] for task in (self._tasks(client, worked) if worked else ()))
         self.merged_elsewhere = frozenset(
-            it["delivered"]
+            commit
             for it in records
-            if it and it["delivered"] and it["state"] == "merged" and not it.get("stacked_on")
+            if it and it["state"] == "merged" and not it.get("stacked_on")
+            for commit in filter(None, (it["delivered"], it["head"]))
         )
 
     def _assume(self, client: Client, duty: str) -> bool:

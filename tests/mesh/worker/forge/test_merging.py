@@ -44,6 +44,23 @@ def test_a_missing_ci_result_waits_until_a_writer_releases_it(team, monkeypatch,
     reaches(team, worker, task, "done")
 
 
+def test_a_squash_before_the_pull_request_is_recorded_leaves_no_local_branch(team):
+    def lose(request, handle):
+        response = handle(request)
+        return Response.of(502, {}) if request.method == "POST" else response
+
+    worker, team.site.front.fault = team.worker(), lose
+    task = team.propose(worker)
+    team.site.front.fault = None
+    assert team.record(task) is None
+    team.push("main", "touch other")
+    team.site.merge(1, "squash")
+    reaches(team, worker := team.worker(), task, "done")
+    for _ in range(2):
+        worker.landing.step(worker.client)
+    assert not sh(worker.clone, "git branch --list 'mesh/*'")
+
+
 def test_ignored_jobs_neither_return_nor_hold_a_task(team):
     (task,) = several(team, 1)
     sh(
