@@ -208,7 +208,7 @@ class Predicate:
                 raise self._syntax_error(f"expected an operator between {name} and {sign}")
             return lambda view: field_ref.get(view) not in (None, "", [], 0, False)
         self._tokens.pop()
-        return self._compared(field_ref, sign, self._value())
+        return self._compared(field_ref, sign, *self._value())
 
     def _membership(self, field_ref: FieldRef) -> Test:
         tests = []
@@ -216,34 +216,36 @@ class Predicate:
             raise self._syntax_error("`in` needs brackets around its values, as in (a, b)")
         while self._next()[1] in {"(", ","}:
             self._tokens.pop()
-            tests.append(self._compared(field_ref, "=", self._value()))
+            tests.append(self._compared(field_ref, "=", *self._value()))
         if self._next() != ("sign", ")"):
             raise self._syntax_error("a bracket is not closed")
         self._tokens.pop()
         return lambda view: any(test(view) for test in tests)
 
-    def _value(self) -> str:
-        """Consume a comparison's value: a quoted text, or the words up to the next operator."""
+    def _value(self) -> tuple[str, bool]:
+        """Consume a quoted text, or the words up to the next operator; say if it was quoted."""
         kind, text = self._next()
         if kind == "quoted":
             self._tokens.pop()
-            return re.sub(r"\\(.)", r"\1", text[1:-1])
+            return re.sub(r"\\(.)", r"\1", text[1:-1]), True
         words = []
         while self._next()[0] == "word" and self._next()[1].lower() not in _JOINS:
             words.append(self._tokens.pop()[1])
         if not words:
             raise self._syntax_error("a value is missing after an operator")
-        return " ".join(words)
+        return " ".join(words), False
 
     # -- comparing --------------------------------------------------------------------------------
 
-    def _compared(self, field_ref: FieldRef, sign: str, text: str) -> Test:
+    def _compared(self, field_ref: FieldRef, sign: str, text: str, is_quoted: bool) -> Test:  # noqa: FBT001
         get = field_ref.get
         if sign in {"~", "!~"}:
             needle = searchable(text)
             return lambda view: _contains(get(view), needle) == (sign == "~")
         if sign in _EQUAL and text.lower() in NULL_WORDS:
-            return lambda view: (get(view) in (None, "", [])) == (sign != "!=")
+            # Options such as `--assignee none` quote the word too, so it keeps both meanings.
+            matching: tuple[Json, ...] = (None, "", [], *[text] * is_quoted)
+            return lambda view: (get(view) in matching) == (sign != "!=")
         if field_ref.name == "status" and sign in _EQUAL:
             return lambda view: self._has_status(view, text) == (sign != "!=")
         expected = self._read(field_ref, text)

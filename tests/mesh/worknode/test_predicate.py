@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from mesh.core.errors import UsageError
@@ -105,6 +105,7 @@ def test_any_input_is_evaluated_or_refused(text: str) -> None:
 
 
 @given(st.text())
+@example("NONE")
 def test_quoted_value_is_literal(text: str) -> None:
     view = {**TASK, "title": text}
     assert Predicate(f"title = {quoted(text[:900])}", PARSING)(view) is (len(text) <= 900)
