@@ -173,7 +173,7 @@ class Client:
         sent = {name: value for name, value in arguments.items() if value is not None}
         try:
             self.nodes.run(listen)
-        except* (trio.Cancelled, trio.RunFinishedError):
+        except* (trio.Cancelled, trio.RunFinishedError, Unavailable):
             raise Unavailable("the node has stopped") from None
 
     def echo(self, line: str) -> None:
