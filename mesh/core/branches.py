@@ -7,6 +7,7 @@ from typing import Final
 #: Characters of a task's id by which its branches and its folder are named.
 ID_CHARACTERS: Final = 8
 _SLUG_CHARACTERS: Final = 40
+_SAVED: Final = ".saved-"
 #: Released writers act only on pull requests from `mesh/ID.pr`, so stacked ones end in this.
 STACK_SUFFIX: Final = "stack"
 #: Starts the note that a worker adds to a result when it has committed the command's files.
@@ -16,6 +17,15 @@ COMMITTED_NOTE: Final = "Committed leftover changes to "
 def prefix_of(task_id: str) -> str:
     """Return the common prefix of the names of a task's git branches, such as `mesh/4ozx4c3n`."""
     return f"mesh/{task_id[:ID_CHARACTERS]}"
+
+
+def saved_branch(branch: str, commit: str) -> str:
+    """Return the name under which *commit* is kept when it cannot go on *branch*."""
+    return f"{branch}{_SAVED}{commit[:12]}"
+
+
+def is_saved_branch(name: str) -> bool:
+    return _SAVED in name
 
 
 def is_stack_branch(name: str) -> bool:

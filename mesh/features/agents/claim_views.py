@@ -13,8 +13,9 @@ from mesh.features.agents.registry import agent_name, agent_of, agent_record_id,
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
-from mesh.worknode.delivery import Delivery, delivery_of
+from mesh.worknode.delivery import ATTESTED, Delivery, delivery_of
 from mesh.worknode.duplicates import distinct_alternates
+from mesh.worknode.gates import check_id
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
 from mesh.worknode.reading import read_fields
@@ -115,6 +116,14 @@ def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
     record = replica.store.worknodes.get(task_id)
     delivery = record and delivery_of(record, record.task_state(replica.store.order))
     return delivery if delivery and delivery.is_current else None
+
+
+def is_check_due(replica: Replica, check: WorknodeId, task_id: WorknodeId) -> bool:
+    """Return whether the subtask *check* still owes a verdict on the task's current delivery."""
+    delivery = current_delivery(replica, task_id)
+    if delivery is None or replica.store.task_state(task_id).is_ended:
+        return False
+    return check == check_id(task_id, delivery.attempt) and ATTESTED in delivery.missing
 
 
 def claim_for_result(replica: Replica, task_id: WorknodeId, result: Step) -> Step:

@@ -30,7 +30,7 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.features.agents.authority import is_agent, permission_filter
-from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
+from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, is_check_due
 from mesh.features.agents.questions import questions_of
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
@@ -38,14 +38,13 @@ from mesh.features.policy.plans import plan_at, plans_over
 from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
 from mesh.worknode.delivery import (
-    ATTESTED,
     DELIVERED,
     DELIVERED_ATTEMPTS,
     LAND,
     LANDED,
     OVERRIDE,
 )
-from mesh.worknode.gates import check_id, checked_task, gates_at, gates_over, lineage
+from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -158,14 +157,7 @@ def _check_completion(
     if state.status == COMPLETED:
         return
     if (checked := checked_task(store, task_id)) is not None:
-        delivery = current_delivery(replica, checked)
-        # The check of a delivery that another has replaced can never get a verdict.
-        is_due = (
-            delivery is not None
-            and ATTESTED in delivery.missing
-            and task_id == check_id(checked, delivery.attempt)
-        )
-        if is_due and not store.task_state(checked).is_ended and checked not in ended:
+        if is_check_due(replica, task_id, checked) and checked not in ended:
             raise Precondition(
                 f"task {short} has not passed its gates",
                 hint=f"run them: mesh gate check {short}",

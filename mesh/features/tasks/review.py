@@ -35,6 +35,7 @@ from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     current_delivery,
+    is_check_due,
     is_lease_expired,
     work_view,
 )
@@ -419,7 +420,7 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
     delivery = current_delivery(replica, task_id)
     document = delivery.document if delivery else {}
     # The check of a delivery that is already decided has nothing to measure.
-    is_stale = task_id != target and not _is_due(context, target, task_id)
+    is_stale = task_id != target and not is_check_due(replica, target, task_id)
     gates = [] if is_stale else gates_of(context, task_id)
     return {
         "id": id_text(task_id),
@@ -430,15 +431,6 @@ async def gate_check(context: Context, args: GateCheckArgs) -> GateCheck:
         "bases": document.get("bases") or [],
         "files": document.get("files") or [],
     }
-
-
-def _is_due(context: Context, check: WorknodeId, task_id: WorknodeId) -> bool:
-    """Return whether the subtask *check*, which tests a task's delivery, must still run."""
-    replica = context.node.replica
-    delivery = current_delivery(replica, task_id)
-    if delivery is None or replica.store.task_state(task_id).is_ended:
-        return False
-    return check == check_id(task_id, delivery.attempt) and ATTESTED in delivery.missing
 
 
 async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSummary:
@@ -455,7 +447,7 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
             f"{short_id(replica, check)} is not a task that checks another task's work",
             hint="list such tasks: mesh ready --checks",
         )
-    if not _is_due(context, check, task_id):
+    if not is_check_due(replica, check, task_id):
         return context.response(task_id)
     commit = _pending_delivery(context, task_id).document.get("commit")
     _require_commit(context, task_id, args["commit"], commit)

@@ -7,7 +7,7 @@ from typing import Final
 
 from attrs import define, field
 
-from mesh.core.branches import prefix_of
+from mesh.core.branches import prefix_of, saved_branch
 from mesh.core.errors import Precondition, Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import PrePush
@@ -78,7 +78,7 @@ class ServerRemote:
         if old is not None and not self.repository.contains(commit, old):
             continued = self.repository.resolve(f"{CONTINUED}/{branch}")
             if continued is None or not self.repository.contains(continued, old):
-                branch, old = f"{branch}.saved-{commit[:12]}", None
+                branch, old = saved_branch(branch, commit), None
         if self._publish(commit, branch, old) is None:
             return
         self._raise_if_refused_without_change(branch, old)
@@ -102,10 +102,10 @@ class ServerRemote:
             and not self.repository.contains(commit, old)
         ):
             # Some servers forbid every forced push.
-            result = self.link.upload(commit, f"{branch}.saved-{commit[:12]}")
+            result = self.link.upload(commit, saved_branch(branch, commit))
         if "[rejected]" in result.output:
             # Another attempt has published different commits. Both are kept.
-            result = self.link.upload(commit, f"{branch}.saved-{commit[:12]}")
+            result = self.link.upload(commit, saved_branch(branch, commit))
         if result.code == 0 and self.repository.resolve(f"{CONTINUED}/{branch}"):
             self.repository.git.run("update-ref", "-d", f"{CONTINUED}/{branch}")
         return self.link.refusal(result)

@@ -12,7 +12,7 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.core.branches import COMMITTED_NOTE
+from mesh.core.branches import COMMITTED_NOTE, saved_branch
 from mesh.worker.git import completeness, conflicts, local_files, references
 from mesh.worker.git.case_twins import case_twins
 from mesh.worker.git.change import Change
@@ -191,7 +191,7 @@ class TaskBranch:
             self._switch(commit)
             return commit
         # The command worked on a detached HEAD or on another branch.
-        saved = f"{self.name}.saved-{commit[:12]}"
+        saved = saved_branch(self.name, commit)
         self.repository.set_reference(f"refs/heads/{saved}", commit)
         self._switch(commit, branch=saved)
         self._switch(tip)
@@ -299,7 +299,7 @@ class TaskBranch:
         return evolve(self.worktree, repository=evolve(self.repository, git=git))
 
     def _save(self, commit: str) -> None:
-        saved = f"{self.name}.saved-{commit[:12]}"
+        saved = saved_branch(self.name, commit)
         self.repository.set_reference(f"refs/heads/{saved}", commit)
         self.notes.append(f"Commits of an earlier attempt are on the branch {saved}.")
 

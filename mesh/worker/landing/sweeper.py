@@ -8,7 +8,7 @@ from typing import Final
 
 from attrs import define, field
 
-from mesh.core.branches import ID_CHARACTERS
+from mesh.core.branches import ID_CHARACTERS, is_saved_branch
 from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.git import leftovers
@@ -80,7 +80,7 @@ def _sweep(lander: Lander, tip: str, branches: dict[str, str]) -> dict[str, str]
     commits = "\n".join([*branches.values(), *(f"^{commit}" for commit in landed), ""])
     unlanded = set(repository.git("rev-list", "--ignore-missing", "--stdin", stdin=commits).split())
     # A saved branch may never land, so it does not keep its task among those that are swept.
-    awaited = {name for name in branches if ".saved-" not in name}
+    awaited = {name for name in branches if not is_saved_branch(name)}
     for name, commit in branches.items():
         if commit not in unlanded:
             with suppress(MeshError), repository.lock(task := _task_of(name), wait=False):
