@@ -11,6 +11,7 @@ import pytest
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.acceptance.conftest import Machines
 from tests.acceptance.machine import Machine, describe, wait_equal, wait_until
+from tests.ports import free_address
 
 pytestmark = pytest.mark.full
 
@@ -19,10 +20,10 @@ HOUR_MS = 3_600_000
 SKEW_S_MAX = 60
 
 
-def founded(machine: Machine) -> Machine:
+def founded(machine: Machine, listen: str = "127.0.0.1:0") -> Machine:
     """Create a mesh with one running node and one task."""
     machine.mesh("init", "--name", machine.name)
-    machine.mesh("up", *LOOPBACK)
+    machine.mesh("up", "--listen", listen, "--no-mdns")
     machine.call("create", title="first")
     return machine
 
@@ -136,8 +137,9 @@ def test_peer_of_another_mesh_is_rejected(machine: Machines) -> None:
 
 
 def test_unreachable_peer_is_retried_until_it_connects(machine: Machines) -> None:
-    a, b = founded(machine("a")), machine("b")
-    ticket, address = ticket_of(a), a.status()["listen"][0]
+    address = free_address()
+    a, b = founded(machine("a"), address), machine("b")
+    ticket = ticket_of(a)
     a.down()
     outcome = b.attempt("join", ticket, "--timeout", "1.5", *LOOPBACK)
     assert (outcome.code, outcome.error["code"]) == (7, "unavailable")

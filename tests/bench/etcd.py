@@ -5,24 +5,17 @@ from __future__ import annotations
 import base64
 import http.client
 import json
-import socket
 import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.ports import free_port
+
 #: The time allowed for all members to start.
 READY_S = 60.0
 _MEMBERS = 3
-
-
-def _free_ports(count: int) -> list[int]:
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [each.getsockname()[1] for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
 
 
 class Member:
@@ -67,7 +60,7 @@ class Member:
 @contextmanager
 def members(folder: Path) -> Iterator[list[Member]]:
     """Start the members, and yield them with the leader first."""
-    ports = _free_ports(2 * _MEMBERS)
+    ports = [free_port() for _ in range(2 * _MEMBERS)]
     clients, peers = ports[:_MEMBERS], ports[_MEMBERS:]
     cluster = ",".join(f"m{n}=http://127.0.0.1:{port}" for n, port in enumerate(peers))
     processes = []

@@ -13,8 +13,9 @@ from typing import Any
 
 import pytest
 
-from tests.cli.commands.test_health import _free_port, _get
+from tests.cli.commands.test_health import _get
 from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.ports import free_port
 
 if shutil.which("prometheus") is None:
     pytest.skip(
@@ -40,7 +41,7 @@ def _query(port: int, query: str) -> dict[str, float]:
 
 
 def test_prometheus_scrapes_node_metrics(founded: Machine, tmp_path: Path) -> None:
-    node_port, port = _free_port(), _free_port()
+    node_port, port = free_port(), free_port()
     founded.ok("config", "set", "metrics", f"127.0.0.1:{node_port}")
     founded.ok("up", *LOOPBACK_ONLY)
     founded.ok("create", "One")

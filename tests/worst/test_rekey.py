@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import sys
 import time
 from collections.abc import Callable
@@ -29,6 +28,7 @@ from mesh.transport.tcp import text_of
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.crash.homes import converge, ticket_of, wait_until_member
 from tests.crash.rounds import ROOT
+from tests.ports import free_address
 from tests.worst.homes import copy_home, labelled, pair, tokens, until, up, write
 
 
@@ -306,17 +306,11 @@ async def test_refused_rekey_changes_nothing(tmp_path: Path) -> None:
     assert {p.name: p.read_bytes() for p in b.iterdir() if p.is_file()} == before
 
 
-def free_port() -> int:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", 0))
-        return int(taken.getsockname()[1])
-
-
 @pytest.mark.full
 def test_two_running_copies_end_as_two_members(tmp_path: Path) -> None:
     """Using the real command: the writes of both copies appear exactly once."""
     a, b, copy = (Machine(tmp_path / name) for name in ("a", "b", "copy"))
-    network_options = ("--listen", f"127.0.0.1:{free_port()}", "--no-mdns")
+    network_options = ("--listen", free_address(), "--no-mdns")
     try:
         a.ok("init", "--name", "acme")
         a.ok("up", *network_options)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import socket
 import time
 import urllib.error
 import urllib.request
@@ -16,13 +15,7 @@ import pytest
 from mesh.observe.processes import identity, is_running
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.cli.test_files import wait_until
-
-
-def _free_port() -> int:
-    with socket.socket() as found:
-        found.bind(("127.0.0.1", 0))
-        port: int = found.getsockname()[1]
-        return port
+from tests.ports import free_port
 
 
 def _get(port: int, path: str, host: str = "localhost") -> str:
@@ -35,7 +28,7 @@ def _get(port: int, path: str, host: str = "localhost") -> str:
 def test_prometheus_metrics_match_stats(founded: Machine) -> None:
     parser = pytest.importorskip("prometheus_client.parser")
     founded.fails(2, "config", "set", "metrics", "0.0.0.0:9464")
-    port = _free_port()
+    port = free_port()
     founded.ok("config", "set", "metrics", f"127.0.0.1:{port}")
     founded.ok("up", *LOOPBACK_ONLY)
     task = founded.ok("create", "Write, = it\\", "--set", "labels=x")["id"]

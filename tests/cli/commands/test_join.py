@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -14,6 +13,7 @@ import pytest
 
 from mesh.core.version import VERSION
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.ports import free_address
 
 Make = Callable[[str], Machine]
 
@@ -153,11 +153,9 @@ def test_a_home_of_one_mesh_does_not_join_another(running: Machine, machine: Mak
 def test_join_without_reachable_peers_is_unavailable_and_continues_in_background(
     running: Machine, machine: Make
 ) -> None:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
     ticket = running.ok("invite", "--no-address")["ticket"]
     two = machine("two")
-    peer = f"127.0.0.1:{port}"
+    peer = free_address()
     error = two.fails(7, "join", ticket, "--peer", peer, "--timeout", "1.5", *LOOPBACK_ONLY)
     assert error["retryable"] is True and peer in error["message"]
     assert two.ok("status")["running"] is True

@@ -18,6 +18,7 @@ from mesh.api.socket import client
 from mesh.storage.home import Home
 from tests.browser import Browser, Page, chromium
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
+from tests.ports import free_address
 
 MARKUP = "<img src=x onerror=\"document.title='owned'\">"
 #: Keys in the WebDriver protocol.
@@ -151,6 +152,9 @@ def test_a_page_follows_another_node_and_survives_a_restart(
 ) -> None:
     two = machine("two")
     two.ok("join", call(running, "invite")["ticket"], *LOOPBACK_ONLY)
+    address = free_address()
+    two.ok("down")
+    two.ok("up", "--http", address)
     create(running, "Draw the logo")
     here, there = (
         Page(driver, call(node, "ui")["url"], "board", has_clock=False) for node in (running, two)
@@ -164,7 +168,7 @@ def test_a_page_follows_another_node_and_survives_a_restart(
         for page in (there, here):
             page.wait_for("Draw the logo", column)
 
-    address = there.run("return location.host")
+    assert there.run("return location.host") == address
     two.ok("down")
     there.one("#live", "Reconnecting")
     two.ok("up", "--http", address)

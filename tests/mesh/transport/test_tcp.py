@@ -11,6 +11,7 @@ import trio.testing
 from mesh.core.errors import Conflict
 from mesh.transport import tcp
 from mesh.transport.tcp import AddressInUse, AddressUnusable, DialError, HandshakeGate
+from tests.ports import free_port
 
 
 async def test_a_busy_port_says_which_and_what_to_do() -> None:
@@ -55,9 +56,7 @@ async def test_wildcard_binds_one_port_for_both_families() -> None:
 
 
 async def test_wildcard_and_ipv4_wildcard_do_not_conflict() -> None:
-    (free,) = await tcp.bind([("127.0.0.1", 0)])
-    ((_, port),) = tcp.bound_addresses([free])
-    await free.aclose()
+    port = free_port()
     listeners = await tcp.bind([("0.0.0.0", port), (tcp.EVERYWHERE, port)])
     assert tcp.bound_addresses(listeners)[0] == ("0.0.0.0", port)
     for listener in listeners:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -26,6 +25,7 @@ from mesh.operations.spec import Argument
 from mesh.operations.specs import OPERATIONS
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.api.generated_calls import ELSEWHERE, PARENT, TARGET, calls_of_operation
+from tests.ports import free_address
 
 schemathesis = pytest.importorskip("schemathesis")
 requests = pytest.importorskip("requests")
@@ -81,8 +81,7 @@ class Target:
         self._starts += 1
         self.machine = machine = Machine(self.folder / f"home-{self._starts}")
         self._stack.callback(machine.end)
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            address = f"127.0.0.1:{probe.getsockname()[1]}"
+        address = free_address()
         machine.ok("init", "--name", "fuzz")
         machine.ok("up", *LOOPBACK_ONLY, "--http", address, cwd=self.folder)
         self.url = f"http://{address}"
