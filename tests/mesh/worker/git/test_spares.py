@@ -200,3 +200,14 @@ def test_spares_go_when_they_are_old_or_the_disk_is_full(repository, monkeypatch
     leave()
     monkeypatch.setattr(spares, "is_full", lambda _: True)
     assert ready() == []
+
+
+def test_the_newest_spare_is_taken(repository):
+    worktrees = [made(repository, name, "HEAD") for name in ("older", "newer")]
+    inodes = [(worktree.folder / "still/e").stat().st_ino for worktree in worktrees]
+    for worktree in worktrees:
+        worktree.remove()
+    older, _ = sorted(spares.shelf_of(repository).glob("ready-*"))
+    made(repository, "next", "HEAD")
+    assert list(spares.shelf_of(repository).glob("ready-*")) == [older]
+    assert (older / "files/still/e").stat().st_ino == inodes[0]
