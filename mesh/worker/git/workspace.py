@@ -230,7 +230,8 @@ def _briefing(start: Start, unresolved: list[str], failure: str | None) -> str:
         lines.append(
             f"Merging newer commits left conflicts in: {name_files(unresolved)}. Resolve them "
             "first, keeping the intent of both sides, and remove the conflict markers. Where a "
-            "file has none, such as an image, choose a version with `git add` or `git rm`."
+            "file has none, such as an image, choose a version with `git add` or `git rm`. If the "
+            "other side has moved a folder, move the files that are left in it."
         )
     if failure:
         lines.append(f"This folder is not fully prepared, because {failure}")

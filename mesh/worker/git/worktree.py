@@ -37,6 +37,13 @@ _PATHS_MAX: Final = 500
 _FULL_CHECKOUT: Final = ("-c", "core.sparseCheckout=false", "-c", "core.logAllRefUpdates=true")
 #: In a worktree's git directory while its files and index are still those of a spare.
 _FILLING: Final = "mesh-filling"
+#: Git's reports of a folder, or of new files in it, that it cannot follow to where the other side
+#: has moved it. Unlike all other conflicts, these leave nothing unmerged in the index.
+_UNPLACED: Final = re.compile(
+    r"^CONFLICT \((?:directory rename split\): Unclear where to rename (.+) to; it was .*"
+    r"|implicit dir rename\): (?:Existing .* there: (.+)\.|Cannot .* there: (.+)))$",
+    re.MULTILINE,
+)
 
 
 @frozen
@@ -219,10 +226,12 @@ class Worktree:
         if result.code == 0:
             return []
         conflicts = self.git.paths("diff", "--name-only", "--diff-filter=U")
+        for folder, *files in _UNPLACED.findall(result.output):
+            conflicts += [folder] if folder else "".join(files).split(", ")
         if not conflicts:
             self.git.require_intact(result)
             raise GitError(f"cannot merge {commit[:12]}: {result.reason}")
-        return conflicts
+        return list(dict.fromkeys(conflicts))
 
     def write_tree(self) -> str:
         """Write the worktree's unignored files as a git tree and return its id; keep the index."""

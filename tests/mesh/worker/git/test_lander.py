@@ -68,6 +68,37 @@ def test_a_conflict_goes_back_to_an_agent(worker: Workers, origin: Path, nodes: 
     assert sh(origin, "git show main:shared") == "both"
 
 
+@pytest.mark.parametrize(
+    ("move", "added", "named"),
+    [
+        ("mkdir x y; git mv lib/a x; git mv lib/b y; git mv src z", "lib/new", "lib"),
+        ("git mv lib/a lib/b .", "lib/new new", "lib/new"),
+        ("mkdir x; git mv lib/* src/* x", "lib/new src/new", "lib/new, src/new"),
+    ],
+    ids=["split", "in the way", "joined"],
+)
+def test_new_files_in_a_folder_that_git_cannot_follow_are_a_conflict(
+    worker, origin, move, added, named
+):
+    member = worker(branch="main")
+    start, mover, adder = map(member.client.new, ("Start", "Move", "Add"))
+    member.do(start, "mkdir lib src; for f in lib/a lib/b src/c; do echo $f > $f; done")
+    member.land()
+    member.do(mover, move)
+    member.do(adder, f"for f in {added}; do echo added $f > $f; done")
+    member.land()
+    (attempt,) = member.client.call("brief", {"node": adder})["attempts"]
+    assert attempt["reason"].splitlines()[0] == f"Not landed: merge conflict with main in {named}"
+    member.do(
+        adder, "cat $(find $MESH_TASK_CONFLICTS -type f) > placed; rm -r $MESH_TASK_CONFLICTS"
+    )
+    member.land()
+    assert landed_titles(origin) == ["Start", "Move", "Add"]
+    assert sh(origin, "git show main:placed").split()[1::2] == [
+        f for f in added.split() if "/" in f
+    ]
+
+
 def test_the_check_sees_the_merge_and_retries_are_bounded(
     worker: Workers, origin: Path, nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
