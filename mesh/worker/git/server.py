@@ -23,6 +23,8 @@ from mesh.worker.git.task_branch import CONTINUED
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
+#: `UNDELETED/VIA/BRANCH` is a needless branch that an outage has left on the server.
+UNDELETED: Final = "refs/mesh/undeleted"
 #: Suffixes of the branches that are always overwritten: for a checkpoint, and for finding out what
 #: a server refuses.
 _CHECKPOINT: Final = ".checkpoint"
@@ -151,7 +153,21 @@ class ServerRemote:
         except RateReached:
             raise  # The landing is not recorded yet, so the next lander comes here again.
         except Unavailable:
-            pass
+            for branch in branches:
+                if commit := self.link.known(branch):
+                    self.repository.set_reference(f"{UNDELETED}/{self.via}/{branch}", commit)
+
+    def finish_deletions(self, references: Mapping[str, str]) -> None:
+        """Delete the branches that *references* list as `UNDELETED`, unless they have moved."""
+        folder = f"{UNDELETED}/{self.via}/"
+        left = {
+            name.removeprefix(folder): commit
+            for name, commit in references.items()
+            if name.startswith(folder)
+        }
+        self.link.pusher.delete({it: at for it, at in left.items() if self.link.known(it) == at})
+        for branch, commit in left.items():
+            self.repository.git.run("update-ref", "-d", f"{folder}{branch}", commit)
 
     def _without_ci(self, commit: str) -> str:
         """

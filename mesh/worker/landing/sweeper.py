@@ -1,4 +1,4 @@
-"""Deleting the local branches of the tasks that a clone has worked on, once they have landed."""
+"""Deleting the branches of landed tasks: a clone's own, and those left on the server."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from mesh.worker.backoff import Backoff
 from mesh.worker.git import leftovers
 from mesh.worker.git.checkout import WORKED
 from mesh.worker.git.repository import Repository
+from mesh.worker.git.server import UNDELETED, ServerRemote
 from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.landing.lander import Lander
 from mesh.worker.protocols import Client
@@ -49,7 +50,11 @@ class BranchSweeper:
         if is_due:
             self._swept_s, self._landed = now_s, merged
             self._backoff.pause(now_s, PAUSE_S, PAUSE_S_MAX, moves)
-        branches = _worked_branches(repository)
+        found = repository.references(f"{WORKED}/", _BRANCHES, f"{UNDELETED}/")
+        branches = _worked_branches(found)
+        if is_due and isinstance(lander.remote, ServerRemote):
+            with suppress(MeshError):
+                lander.remote.finish_deletions(found)
         if not is_due:
             branches = {name: it for name, it in branches.items() if _task_of(name) in left}
             # After a landing by this lander, the clone has all that it needs.
@@ -64,8 +69,7 @@ def _task_of(reference: str) -> str:
     return reference.removeprefix(_BRANCHES)[:ID_CHARACTERS]
 
 
-def _worked_branches(repository: Repository) -> dict[str, str]:
-    found = repository.references(f"{WORKED}/", _BRANCHES)
+def _worked_branches(found: dict[str, str]) -> dict[str, str]:
     return {
         name: commit
         for name, commit in found.items()

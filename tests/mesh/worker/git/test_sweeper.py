@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
+from mesh.core.errors import Unavailable
 from mesh.worker.git import references
+from mesh.worker.git.pusher import Pusher
 from mesh.worker.landing import sweeper
 from mesh.worker.protocols import Outcome
 from tests.mesh.worker.git.projects import sh
@@ -78,3 +82,27 @@ def test_a_check_folder_that_never_got_its_worktree_is_removed(worker):
     assert folder.is_dir()
     member.workspace.tidy(member.client)
     assert not folder.exists()
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_branch_that_an_outage_left_on_the_server_is_deleted_later(
+    worker, origin, monkeypatch, has_moved
+):
+    monkeypatch.setattr(sweeper, "PAUSE_S", 0)
+    sh(origin, "git config receive.advertiseAtomic false")
+    member = worker(branch="main")
+    task = member.client.new("Task")
+    member.do(task, "touch made")
+    listing = "git for-each-ref --format='%(refname)' refs/heads/mesh"
+    with monkeypatch.context() as outage:
+        outage.setattr(Pusher, "delete", Mock(side_effect=Unavailable("the server is away")))
+        member.land()
+        member.landing.step(member.client)
+    left = sh(origin, listing)
+    assert member.client.stage(task) == "done" and left
+    if has_moved:
+        sh(origin, f"git update-ref {left} $(git commit-tree -p main -m more main^{{tree}})")
+    restarted = worker(branch="main")
+    restarted.landing.step(restarted.client)
+    assert sh(origin, listing) == (left if has_moved else "")
+    assert not sh(member.clone, "git for-each-ref refs/mesh/undeleted")
