@@ -48,6 +48,8 @@ ROUTES = []
 #: The permission that each kind of path needs, as far as tokens differ in it.
 _PERMISSIONS = {"check-runs": "checks", "/actions/": "actions", "/merge": "contents"}
 _LISTS = ("check_runs", "statuses", "workflow_runs", "jobs")
+#: GitHub is the committer, so a squash never equals the commit that it copies, even in its second.
+_AS_GITHUB = {**ENVIRONMENT, "GIT_COMMITTER_NAME": "GitHub"}
 
 
 def route(method, rest):
@@ -180,7 +182,7 @@ class GitHubSite:
     # -- git -------------------------------------------------------------------------------------
 
     def _git(self, *arguments):
-        return Git(self.bare, ENVIRONMENT).run(*arguments)
+        return Git(self.bare, _AS_GITHUB).run(*arguments)
 
     def _tip(self, branch):
         path = self.bare / "refs" / "heads" / branch
@@ -208,8 +210,7 @@ class GitHubSite:
             if (tree := self._trial(onto.output.strip(), own)) is None:
                 return None
             names = (f"GIT_AUTHOR_{part}" for part in ("NAME", "EMAIL", "DATE"))
-            git = Git(self.bare, {**ENVIRONMENT, **dict(zip(names, author, strict=True))})
-            git = git.using(GIT_COMMITTER_NAME="GitHub")
+            git = Git(self.bare, {**_AS_GITHUB, **dict(zip(names, author, strict=True))})
             tips.append(git("commit-tree", tree, "-p", tips[-1], "-m", subject))
         if tree != wanted:
             return None

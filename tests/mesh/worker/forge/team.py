@@ -77,7 +77,9 @@ class Team:
         return sh(
             self.clone("person"),
             f"git fetch -q; git checkout -q --detach origin/{branch}; {script}; git add .; "
-            f"git commit -qm 'by a person'; git push -q origin HEAD:{branch}; git rev-parse HEAD",
+            # With one subject, two commits of the same second would pass for copies.
+            f"git commit -qm 'by a person on {branch}'; git push -q origin HEAD:{branch}; "
+            "git rev-parse HEAD",
         )
 
     def comments(self, number):
