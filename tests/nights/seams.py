@@ -168,7 +168,8 @@ class Seams:
 
     def git(self, git, argv, variables, stdin, timeout_s):
         night, process = self.night, self.clock.process
-        variables = {**variables, **night.git_dates()}
+        # A date that the caller has set stays, as when a rebase copies a commit.
+        variables = {**night.git_dates(), **variables}
         if process is None:
             return self._real_git(git, argv, variables, stdin, timeout_s)
         machine, name = process.machine, _subcommand(argv)
