@@ -240,7 +240,7 @@ class Watcher:
             issues.finish(self.forge, task, pull)
         # Deleting it would close the pull requests that are stacked on it, so the sweep does that.
         keep = pull.branch if self.stacks.is_active else ""
-        for delivered in filter(None, {pull.head, record and record["delivered"]}):
+        for delivered in filter(None, dict.fromkeys((pull.head, record and record["delivered"]))):
             server.clean_up(task["id"], commit, delivered=delivered, keep=keep)
         landing = {"branch": pull.base, "commit": commit, "head": pull.head or commit}
         arguments = {"node": task["id"], **landing, "tree": tree.output.strip() or None}
