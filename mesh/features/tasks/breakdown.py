@@ -335,12 +335,12 @@ def _completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
 
 def _stray_writes(context: Context, goal: WorknodeId) -> list[Write]:
     """
-    Return the writes that cancel the subtasks of a judged goal which nobody can approve.
+    Return the writes that cancel the subtasks of a goal which nobody can approve.
 
     They were proposed on the other side of a partition, and have arrived after the decision.
     """
     replica = context.node.replica
-    if current_delivery(replica, goal) is not None or not is_judged(replica.store, goal):
+    if current_delivery(replica, goal) is not None:
         return []
     decision = decision_on(replica.store.worknodes[goal])
     return [

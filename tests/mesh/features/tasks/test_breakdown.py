@@ -185,6 +185,25 @@ async def test_of_two_breakdowns_made_in_a_partition_one_remains(tmp_path: Path)
         assert sorted(await stages(anna, *proposed)) == ["cancelled"] * 2 + ["ready", "waiting"]
 
 
+async def test_a_breakdown_that_arrives_after_the_approval_is_cancelled(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        goal = await mesh.anna.new("Prices", breakdown=True)
+        await mesh.join("ben")
+        await mesh.close("anna")
+        await mesh.close("ben")
+        late = await propose(await mesh.open("ben"), goal)
+        await mesh.close("ben")
+        anna = await mesh.open("anna")
+        approved = await propose(anna, goal)
+        await anna.do("review", node=goal, approve=True)
+        ben = await mesh.open("ben")
+        await ben.node.find_all(anna.node.listen_addresses, "ticket")
+        await mesh.agree(anna, ben)
+        await settle_goals(anna.node)
+        assert await stages(anna, *late) == ["cancelled"] * 2
+        assert await stages(anna, *approved) == ["ready", "waiting"]
+
+
 async def test_the_root_of_a_new_mesh_is_refused_like_any_container(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         with pytest.raises(Precondition):
