@@ -59,6 +59,11 @@ def lacks_atomic(result: Result) -> bool:
     return "does not support --atomic" in result.errors
 
 
+def found_no_server(result: Result) -> bool:
+    """Whether the server's name could not be resolved, so that nothing was sent."""
+    return result.code != 0 and "could not resolve host" in result.errors.lower()
+
+
 def is_passing(result: Result) -> bool:
     return "rejected]" in result.output and bool(_PASSING.search(result.output + result.errors))
 

@@ -144,7 +144,7 @@ class Pusher:
         with link.rate.counted() as take_back:
             result = link.run_locked(("push", *OPTIONS, *options, *flags, link.via, *refspecs))
             is_held_back = len(_HELD_BACK.findall(result.output)) == len(updates)
-            if is_held_back or failures.lacks_atomic(result):
+            if is_held_back or failures.lacks_atomic(result) or failures.found_no_server(result):
                 take_back()
         accepted = _ACCEPTED.findall(result.output)
         for update in updates:

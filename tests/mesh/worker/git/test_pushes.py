@@ -9,9 +9,10 @@ from functools import partial
 
 import pytest
 
+from mesh.core.errors import Unavailable
 from mesh.worker.clock import Clock
 from mesh.worker.git import publishing, push_rate
-from mesh.worker.git.process import Git
+from mesh.worker.git.process import Git, Result
 from mesh.worker.git.push_rate import PushRate, RateReached
 from mesh.worker.git.reference_listing import ReferenceListing
 from mesh.worker.git.repository import Repository
@@ -314,6 +315,15 @@ def test_a_push_that_git_holds_back_is_not_counted(worker, minute):
     stale = commit_with(member, "stale")
     assert not remote.push(member.client, stale, onto=stale)
     assert not remote.rate.is_reached()
+
+
+def test_a_push_that_finds_no_server_is_not_counted(worker, minute, monkeypatch):
+    member = worker(branch="main", push_rate=1)
+    link, error = member.lander.remote.link, "fatal: Could not resolve host: git.example"
+    monkeypatch.setattr(ServerLink, "run_locked", lambda *_: Result(128, "", error))
+    with pytest.raises(Unavailable):
+        link.require(link.pusher.move(commit_with(member, "new"), "mesh/new"))
+    assert not link.rate.is_reached()
 
 
 def test_a_damaged_count_or_a_clock_that_is_set_back_stops_no_push(origin, minute):
