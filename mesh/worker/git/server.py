@@ -169,6 +169,11 @@ class ServerRemote:
         for branch, commit in left.items():
             self.repository.git.run("update-ref", "-d", f"{folder}{branch}", commit)
 
+    def checkpoints(self) -> dict[str, str]:
+        """Return the commit of each checkpoint's branch, as of the last fetch or push."""
+        found = self.repository.references(self.link.tracking(f"mesh/*{_CHECKPOINT}"))
+        return {name.removeprefix(self.link.tracking("")): it for name, it in found.items()}
+
     def _without_ci(self, commit: str) -> str:
         """
         Return an empty commit on top of *commit*, whose push starts no CI.

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
 from contextlib import suppress
-from typing import Final
+from typing import Any, Final
 
 from attrs import define, field
 
 from mesh.core.branches import ID_CHARACTERS, is_saved_branch
 from mesh.core.errors import MeshError
+from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.backoff import Backoff
 from mesh.worker.git import leftovers
 from mesh.worker.git.checkout import WORKED
@@ -55,6 +57,7 @@ class BranchSweeper:
         if is_due and isinstance(lander.remote, ServerRemote):
             with suppress(MeshError):
                 lander.remote.finish_deletions(found)
+                _delete_late_checkpoints(client, lander.remote, lander.target.selection)
         if not is_due:
             branches = {name: it for name, it in branches.items() if _task_of(name) in left}
             # After a landing by this lander, the clone has all that it needs.
@@ -63,6 +66,22 @@ class BranchSweeper:
         if branches:
             with suppress(MeshError):
                 _sweep(lander, lander.remote.fetch(client), branches)
+
+
+def _delete_late_checkpoints(
+    client: Client, server: ServerRemote, selection: Mapping[str, Any]
+) -> None:
+    """Delete the checkpoints of attempts that went on, across a partition, after the landing."""
+    tasks = {name: name.removeprefix("mesh/")[:ID_CHARACTERS] for name in server.checkpoints()}
+    if not tasks:
+        return
+    asked = {"repository": selection.get("repository"), "named": list(tasks.values())[:ITEMS_MAX]}
+    found = client.call("pull_request_tasks", asked)
+    landed = {task["id"][:ID_CHARACTERS] for task in found if task.get("landing")}
+    if not landed.isdisjoint(tasks.values()):
+        server.fetch(client)
+        left = server.checkpoints().items()
+        server.link.pusher.delete({name: it for name, it in left if tasks.get(name) in landed})
 
 
 def _task_of(reference: str) -> str:

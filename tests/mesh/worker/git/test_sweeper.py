@@ -106,3 +106,15 @@ def test_a_branch_that_an_outage_left_on_the_server_is_deleted_later(
     restarted.landing.step(restarted.client)
     assert sh(origin, listing) == (left if has_moved else "")
     assert not sh(member.clone, "git for-each-ref refs/mesh/undeleted")
+
+
+def test_a_checkpoint_is_deleted_if_it_is_pushed_after_its_task_has_landed(worker, origin):
+    member = worker(branch="main")
+    landed = member.client.new("Landed")
+    member.do(landed, "touch made")
+    member.land()
+    late, needed = (f"mesh/{task[:8]}-a.checkpoint" for task in (landed, member.client.new("Open")))
+    sh(member.clone, f"git push -q origin HEAD:refs/heads/{late} HEAD:refs/heads/{needed}")
+    restarted = worker(branch="main")
+    restarted.landing.step(restarted.client)
+    assert sh(origin, "git for-each-ref --format='%(refname:short)' refs/heads/mesh") == needed
