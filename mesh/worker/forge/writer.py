@@ -35,6 +35,8 @@ if TYPE_CHECKING:
     from mesh.features.landing.queue import QueuedDelivery
 
 _PULLS: Final = "pull requests"
+#: A poll that has taken this long is interrupted for a delivery that waits for its turn.
+POLL_SLICE_S: Final = 5.0
 
 
 @define
@@ -68,6 +70,8 @@ class Writer:
     #: The tasks whose pull requests were open at the last complete poll.
     _named: set[str] | None = None
     _poll_at_s: float = 0.0
+    #: The tasks that an interrupted poll has visited.
+    _visited: set[str] = field(factory=set)
     #: The errors of the last poll and of this one, by what they were about.
     _errors: dict[str, MeshError] = field(factory=dict)
     _earlier_errors: dict[str, MeshError] = field(factory=dict)
@@ -76,8 +80,8 @@ class Writer:
 
     @property
     def is_expecting(self) -> bool:
-        if not self._poll_at_s:
-            return True  # The first poll may bring tasks.
+        if not self._poll_at_s or self._visited:
+            return True  # The first poll, or the rest of one, may bring tasks.
         has_proposed = self.lander.counts["proposed"] > self._proposed
         is_running = has_proposed or bool(self._watcher and self._watcher.is_expecting)
         return is_running and _PULLS not in self._errors and self._duties.get(self._pulls, False)
@@ -148,8 +152,11 @@ class Writer:
         return self._watcher is not None and self._watcher.stacks.is_active
 
     def _poll(self, client: Client) -> None:
-        self._earlier_errors, self._errors = self._errors, {}
-        self._proposed = self.lander.counts["proposed"]
+        visited, self._visited = self._visited, set()
+        if not visited:
+            self._earlier_errors, self._errors = self._errors, {}
+            self._proposed = self.lander.counts["proposed"]
+        until_s = client.clock.now() + POLL_SLICE_S
         try:
             self._find_merged(client)
             if self.connect is None:
@@ -157,14 +164,16 @@ class Writer:
             if self._assume(client, self._pulls):
                 with self._reporting(client, _PULLS):
                     # A merge changes the place of the pull requests above it.
-                    while self._poll_pulls(client) and self._has_stacks:
-                        pass
+                    while self._poll_pulls(client, visited, until_s) and self._has_stacks:
+                        visited.clear()
+            if self._visited:
+                return
             if self.label and self._assume(client, f"issues labelled {self.label}"):
                 with self._reporting(client, "issues"):
                     self._poll_issues(client)
         finally:
             self.failure, self.take_over = next(iter(self._errors.values()), None), False
-            self._poll_at_s = client.clock.now() + self.poll_s
+            self._poll_at_s = client.clock.now() + (0 if self._visited else self.poll_s)
 
     def _find_merged(self, client: Client) -> None:
         """Note which of this clone's deliveries are merged, so that their branches can go."""
@@ -191,8 +200,8 @@ class Writer:
     def _tasks(self, client: Client, named: Sequence[str]) -> list[ForgeTask]:
         return client.call("pull_request_tasks", {**self._scope, "named": named[:ITEMS_MAX]})
 
-    def _poll_pulls(self, client: Client) -> bool:
-        """Visit the tasks' pull requests; return whether one of them has been completed."""
+    def _poll_pulls(self, client: Client, visited: set[str], until_s: float) -> bool:
+        """Visit the other tasks' pull requests; return whether one has been completed."""
         landed = self.lander.counts["landed"]
         try:
             watcher = self._open()
@@ -210,9 +219,13 @@ class Writer:
             self.open_count = sum(
                 task["is_proposed"] and task["stage"] == Stage.LANDING for task in tasks
             )
-            for task in tasks:
+            for number, task in enumerate(it for it in tasks if it["id"] not in visited):
                 if self.lander.shell.stopping.is_set():
                     return False
+                if number and client.clock.now() >= until_s and self.lander.has_turn(client):
+                    self._visited = visited
+                    return False
+                visited.add(task["id"])
                 with self._reporting(client, task["short"], watcher.forge):
                     watcher.visit(client, task, listed)
                 self._record_wait(client, task, task["short"], self._errors.get(task["short"]))

@@ -118,6 +118,10 @@ class Lander:
             self.target.schedule.observe(list(map(_entry, page.rows)), is_whole=page.is_whole)
         return page
 
+    def has_turn(self, client: Client) -> bool:
+        """Return whether a delivery could get a turn now."""
+        return self._next(client, {}, set()) is not None
+
     def land_all(
         self, client: Client, upkeep: Callable[[], object] = lambda: None
     ) -> list[QueuedDelivery]:
@@ -151,7 +155,7 @@ class Lander:
             with suppress(MeshError):
                 self._accept_stopped(client)
         recheck = self._due_recheck(client)
-        if recheck is None and self._next(client, {}, set()) is None:
+        if recheck is None and not self.has_turn(client):
             return self.head(client)
         with suppress(Busy), self.repository.lock(LANDING_LOCK, wait=False), ExitStack() as stack:
             mergers = [stack.enter_context(closing(self.open_merger(n))) for n in range(self.jobs)]

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from mesh.features.landing.receipts import LandingStatus, landing_status
+from mesh.worker.forge import writer
 from mesh.worker.forge.protocol import State
 from mesh.worker.forge.settings import ForgeSettings
+from mesh.worker.forge.watcher import Watcher
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Outcome
 from mesh.worknode.text import id_bytes
@@ -385,3 +387,22 @@ def test_a_failed_check_or_a_protected_path_opens_no_pull_request(team):
     team.person.call("review", {"node": held, "approve": True})
     worker.land()
     assert team.site.pull_numbers() == [1]
+
+
+def test_a_long_poll_is_interrupted_for_a_delivery_and_then_finished(team, monkeypatch):
+    worker = team.worker()
+    earlier = [team.propose(worker, f"Add {name}", f"echo a > {name}") for name in "abc"]
+    worker.do(task := worker.client.new("Add d"), "echo d > d")
+    visits, visit = [], Watcher.visit
+
+    def spy(watcher, client, visited, listed):
+        visits.append((visited["id"], team.record(task) is not None))
+        visit(watcher, client, visited, listed)
+
+    monkeypatch.setattr(Watcher, "visit", spy)
+    monkeypatch.setattr(writer, "POLL_SLICE_S", 0)
+    for _ in earlier:
+        worker.land()
+    first = [it for it in visits if it[0] in earlier][: len(earlier)]
+    assert {visited for visited, _ in first} == set(earlier)
+    assert not first[0][1] and first[-1][1]
