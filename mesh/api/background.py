@@ -43,8 +43,7 @@ def services(
     from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
     from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
-    from mesh.features.landing.late_records import watch_late_records  # noqa: PLC0415 - as above
-    from mesh.features.landing.presence import watch_landers  # noqa: PLC0415 - as above
+    from mesh.features.landing import late_records, presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.tasks import claim_reaper, delegation  # noqa: PLC0415 - as above
@@ -57,8 +56,8 @@ def services(
         node.services.add(AccessLog(node.home.path))
     found: dict[str, Service] = {
         "sessions": partial(claim_reaper.run_reaper, node),
-        "landers": partial(watch_landers, node),
-        "late records": partial(watch_late_records, node),
+        "landers": partial(presence.watch_landers, node),
+        "late records": partial(late_records.watch_late_records, node),
         "state": partial(save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
         "logs": partial(publish_logs, node),
