@@ -252,7 +252,8 @@ class Execution:
 
     def _follow_up(self, run: Run, exit_code: int) -> Command | None:
         """Return the run's next command, unless the outcome of the attempt is already decided."""
-        if self._should_terminate():
+        # Queued events wait, so that a takeover does not discard what ended before it was noticed.
+        if self._attempt.must_terminate:
             return None
         # After a turn that has failed, the next attempt's prompt has the corrections.
         if (exit_code == 0 or self._was_interrupted) and self._steering.has_news():
@@ -318,7 +319,7 @@ class Execution:
                     self._was_interrupted = True
                     break
                 on_output("stdout", "")
-            if self.connection.stopping.wait(_SIGNAL_DELAY_S):
+            if not self._attempt.must_terminate and self.connection.stopping.wait(_SIGNAL_DELAY_S):
                 self._handle(Stop())
         finally:
             exit_code = process.terminate()

@@ -28,6 +28,7 @@ from mesh.worker.plain import PlainDriver
 from mesh.worker.protocols import Assignment, Outcome
 from mesh.worker.shell import Shell
 from mesh.worker.steering import TURNS_MAX
+from mesh.worker.workspaces import SharedFolder
 from tests.mesh.features.landing.test_telling import (
     PERSON,
     alerted,
@@ -85,11 +86,12 @@ class Site:
         self.job = InProcess(home, process, session, threading.Event(), print, print, nodes)
         self.git = Worker.of(self.job, clone(self.origin, "clone"), Shell(), branch="main")
 
-    def start(self, *, is_plain=False, trust=()):
+    def start(self, *, is_plain=False, has_git=True, trust=()):
         argv = ("sh", "-c", AGENT, str(self.turns))
         launch = Launch(None, (), arguments=argv)
         agent = AgentDriver(AGENTS["custom"], launch, Template(DEFAULT_TEMPLATE))
-        toolkit = Toolkit(PlainDriver(argv) if is_plain else agent, self.git.workspace)
+        workspace = self.git.workspace if has_git else SharedFolder(self.turns.parent)
+        toolkit = Toolkit(PlainDriver(argv) if is_plain else agent, workspace)
         task = self.job.call("claim", {"node": self.task})
         assignment = Assignment(task, task["claim"]["attempt"], self.job, trust=trust)
 
