@@ -75,7 +75,7 @@ class StartingPoint(TypedDict):
         change: The latest commit of an earlier attempt.
         former_bases: The deliveries that any attempt was stacked on, and the task's own if it
             landed and was reopened.
-        waits_for: A task that an earlier attempt was stacked on, and that has been returned since.
+        waits_for: An open prerequisite that cannot be stacked on, as after a return or reopening.
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
         reverted: Its latest landing has been taken back.
@@ -132,10 +132,8 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
     await context.submit([*writes, *(layer_write(task_id, layer) for layer in layers)])
     change, earlier_layers = change_of(replica, task_id), layers_of(context, task_id)
     landed = commit_in(mapping_at(replica, task_id, LANDED).get("merged"))
-    returned = {layer.task for layer in earlier_layers} - {layer.task for layer in layers}
-    awaited = (
-        other for other in context.node.tasks.prerequisites(task_id) if id_text(other) in returned
-    )
+    stacked = {layer.task for layer in layers}
+    awaited = (it for it in context.node.tasks.prerequisites(task_id) if id_text(it) not in stacked)
     return {
         "branch": branch,
         "recorded_branch": recorded,

@@ -52,7 +52,7 @@ def plan_start(
     """
     repository, client, task = worktree.repository, assignment.client, assignment.task
     if awaited := starting_point["waits_for"]:
-        raise Unavailable(f"it builds on {awaited}, which is no longer about to land")
+        raise Unavailable(f"it builds on {awaited}, which is neither done nor about to land")
     prerequisites = starting_point["prerequisites"]
     fetched = None
     if remote is None:

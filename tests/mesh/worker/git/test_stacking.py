@@ -170,3 +170,23 @@ def test_a_task_on_two_prerequisites_changes_only_its_own_files(
     assert member.do(task, "echo both > a; rm b; touch c").done_arguments["files"] == [*"abc"]
     worker("two", branch="main", squash=True).land()
     assert (files_on(origin), sh(origin, "git show main:a")) == ({"a", "c"}, "both")
+
+
+@pytest.mark.parametrize("has_landed", tiered([False, True], quick=1))
+def test_a_task_waits_for_a_prerequisite_that_is_taken_back_just_after_the_claim(
+    worker: Workers, has_landed: bool
+) -> None:
+    member = worker(branch="main", stack=True)
+    first = member.client.new("First")
+    second = member.client.new("Second", after=[first])
+    member.do(first, "touch first")
+    if has_landed:
+        member.land()
+    assert take(member) == second
+    if has_landed:
+        member.client.call("reopen", {"node": first})
+    else:
+        send_back(member, first)
+    with pytest.raises(Abort) as waiting:
+        member.begin(second)
+    assert waiting.value.report.outcome is Outcome.DEFERRED
