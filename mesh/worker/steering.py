@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
 #: Further turns in one attempt, so that a stream of comments cannot keep it from ending.
 TURNS_MAX: Final = 3
+#: Follows the sender's name, so that an agent does not take a sibling's work for its own.
+INHERITED: Final = " to all subtasks of a parent task (apply what concerns yours)"
 _CALL_S_MAX: Final = 5.0
 _OPENING: Final = (
     "A person has corrected this task while you were working. Where the following differs from "
@@ -156,7 +158,8 @@ def _sections(news: list[NewCorrection], texts: Mapping[str, str]) -> Iterator[s
     last_edits = {name: one["key"] for one in news for name in one["fields"]}
     for one in news:
         if one["text"]:
-            yield f"## {one['kind'].capitalize()} from {one['by']}\n\n{one['text']}"
+            scope = INHERITED if one.get("is_inherited") else ""
+            yield f"## {one['kind'].capitalize()} from {one['by']}{scope}\n\n{one['text']}"
         for name in one["fields"]:
             if last_edits[name] == one["key"]:
                 heading = f"## The task's {name.replace('_', ' ')}, as changed by {one['by']}"

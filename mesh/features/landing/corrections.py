@@ -101,7 +101,7 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
         if one.kind != "message" and not is_agents:
             # Only the sender of a message has been told that it arrives or flags the work.
             return False
-        if one.kind != "message" and _DEFINING.isdisjoint(one.fields):
+        if one.is_inherited or (one.kind != "message" and _DEFINING.isdisjoint(one.fields)):
             return one.hlc < delivered_hlc
         return one.was_open or result is None or one.hlc < result.hlc
 
@@ -119,7 +119,7 @@ def may_be_pushed(replica: Replica, task: WorknodeId) -> bool:
 
 def is_taken_back(replica: Replica, task: WorknodeId) -> bool:
     """Return whether a delivery has missed a `--now`, whose sender could not return it."""
-    urgent = [one for one in missed_corrections(replica, task) if one.is_now]
+    urgent = [it for it in missed_corrections(replica, task) if it.is_now and not it.is_inherited]
     if not urgent or replica.store.worknodes[task].is_exclusive:
         return False
     claim = _finished_claim(replica, task)

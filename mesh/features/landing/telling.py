@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from typing import Final, Literal, NamedTuple
 
 from capability.errors import CapabilityError
@@ -16,6 +17,7 @@ from mesh.features.policy.edits import speaks_for_person
 from mesh.features.tasks.instructions import is_workers, version_of
 from mesh.operations.args import TellArgs
 from mesh.operations.context import Context
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import short_id
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.stage import Stage
@@ -30,6 +32,7 @@ Effect = Literal[
 
 _FLAGGED: Final = 'the work is flagged "instructions changed"'
 _NEXT_RUN: Final = "it will be in the prompt of the task's next run"
+_NAMED_MAX: Final = 5
 #: What a person must do before a task in such a stage runs again.
 _FIRST_STEPS: Final = {
     Stage.NEEDS_ANSWER: "mesh answer {task} TEXT",
@@ -69,10 +72,37 @@ async def tell(context: Context, args: TellArgs) -> Told:
             hint="leave out --now; the message is then in the task's work log",
         )
     mark = {"is_person": is_person, "is_now": is_now, "was_open": not _has_ended(context, task)}
+    mark["descends"] = is_person
     sent = await messages.send(context, address, name, args["text"], correction=mark)
     await context.node.settled()
     outlook = await _follow_through(context, task, is_person=is_person, is_now=is_now)
-    return {**sent, "effect": outlook.effect, "outlook": outlook.text}
+    below = _below(context, task, is_now=is_now) if is_person else []
+    return {**sent, "effect": outlook.effect, "outlook": ". ".join([outlook.text, *below])}
+
+
+def _below(context: Context, parent: WorknodeId, *, is_now: bool) -> list[str]:
+    """Say what comes of a person's message in the open tasks below *parent*, by outcome."""
+    replica, by_text = context.node.replica, defaultdict[str, list[WorknodeId]](list)
+    for task in filter(context.can_see, sorted(context.node.tasks.subtree(parent))):
+        if _has_ended(context, task) or checked_task(replica.store, task):
+            continue
+        holder = replica.store.task_state(task).holder
+        if _stage(context, task) in {Stage.REVIEW, Stage.LANDING}:
+            text = "delivered already, and left as it is; mesh tell SUBTASK --now takes it back"
+        elif holder is None:
+            text = "it will be in the prompt"
+        elif is_workers(replica, holder):
+            text = _during_run(context, task, holder, is_now=is_now, may_return=False).text
+        else:
+            text = "the holder has it in its inbox"
+        by_text[text].append(task)
+
+    def named(tasks: list[WorknodeId]) -> str:
+        names = ", ".join(short_id(replica, task) for task in tasks[:_NAMED_MAX])
+        more = f" and {len(tasks) - _NAMED_MAX} more" if tasks[_NAMED_MAX:] else ""
+        return f"Subtask{'s' * (len(tasks) > 1)} {names}{more}"
+
+    return [f"{named(tasks)}: {text}" for text, tasks in sorted(by_text.items(), reverse=True)]
 
 
 def _stage(context: Context, task: WorknodeId) -> Stage | None:
@@ -98,16 +128,18 @@ async def _follow_through(
         if not is_workers(replica, holder):
             return _Outlook("inbox", f"{holder_name(context, holder)} has it in its inbox")
         if is_person:
-            return _during_run(context, task, holder, is_now=is_now)
+            return _during_run(context, task, holder, is_now=is_now, may_return=is_now)
     step = _FIRST_STEPS.get(stage or Stage.READY)
     waits = f", which waits for a person: {step.format(task=short)}" if step else ""
     return _Outlook("next_run", _NEXT_RUN + waits)
 
 
-def _during_run(context: Context, task: WorknodeId, claim: Step, *, is_now: bool) -> _Outlook:
+def _during_run(
+    context: Context, task: WorknodeId, claim: Step, *, is_now: bool, may_return: bool
+) -> _Outlook:
     replica = context.node.replica
     version, author = version_of(replica, task, claim), replica.author_of(claim.at)
-    can_return = is_now and target_of(replica, task) and not _is_exclusive(context, task)
+    can_return = may_return and target_of(replica, task) and not _is_exclusive(context, task)
     otherwise = "its delivery is returned" if can_return else _FLAGGED
     if author != replica.author and is_unresponsive(context, author):
         machine = context.labels()(author) or author.hex()[:8]

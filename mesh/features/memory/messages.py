@@ -26,15 +26,17 @@ from mesh.features.memory.handlers import caller_name, tasks_claimed_by, title_f
 from mesh.features.memory.index import knowledge_index, memory_index
 from mesh.operations.args import InboxArgs
 from mesh.operations.context import Context
+from mesh.replica.replica import Replica
 from mesh.triggers.effects import PERSON
 from mesh.worknode.folders import folder_named, folder_writes
 from mesh.worknode.fuzzy_match import searchable
-from mesh.worknode.names import title_of
+from mesh.worknode.gates import checked_task
+from mesh.worknode.names import ancestors_of, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_messages import FOLDER, RECIPIENTS, task_messages
-from mesh.worknode.text import Json, from_json, id_text
+from mesh.worknode.text import Json, from_json, id_text, to_json
 from mesh.worknode.view import kind_of
 
 #: Only this many of the newest messages are checked for being unread.
@@ -220,14 +222,16 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     replica, caller = context.node.replica, Caller.of(context)
     addresses = {EVERYBODY, caller.author.hex()}
     addresses.add(id_text(agent_of(replica, caller.author, caller.session)))
-    addresses.update(map(id_text, tasks_claimed_by(context, caller)))
+    tasks = tasks_claimed_by(context, caller)
+    addresses.update(map(id_text, tasks))
+    inherited = {message for task in tasks for message in inherited_messages(replica, task)}
     addresses.update(PERSON + name for name in names_of(context, caller))
     with_questions = with_questions or context.is_person or sessions.is_person(context.session)
     own_name, messages = caller_name(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)
         recipients = set(map(str, reader.members(NS_PLAIN, RECIPIENTS, SET)))
-        is_mine = not addresses.isdisjoint(recipients)
+        is_mine = message in inherited or not addresses.isdisjoint(recipients)
         if with_questions and PEOPLE in recipients and (alert := replica.store.parent(message)):
             is_mine = is_open_escalation(replica, alert)
         is_read = own_name in reader.members(NS_PLAIN, READ_BY, SET)
@@ -247,6 +251,21 @@ async def messages_to(context: Context, task: WorknodeId) -> list[WorknodeId]:
         if id_text(task) in read_fields(replica, message).members(NS_PLAIN, RECIPIENTS, SET)
     )
     return sorted({*recent, *task_messages(replica.store, task)})
+
+
+def inherited_messages(replica: Replica, task: WorknodeId) -> Iterator[WorknodeId]:
+    """
+    Yield people's messages to the tasks above *task*.
+
+    A check inherits none, since it is about work that is delivered. Those sent before 0.5.0 lack
+    the mark, and would flag work whose worker was never asked to pass them on.
+    """
+    store = replica.store
+    for above in ancestors_of(store, task):
+        for message in task_messages(store, above):
+            mark = to_json(read_fields(replica, message).register(NS_PLAIN, CORRECTION))
+            if isinstance(mark, dict) and mark.get("descends") and not checked_task(store, task):
+                yield message
 
 
 def message_view(context: Context, message: WorknodeId) -> MessageView:

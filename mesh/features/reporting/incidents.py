@@ -67,11 +67,16 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         rows = map(node.tasks.row, lineage(node.replica.store, parent))
         return any(row is not None and row.status == CANCELLED for row in rows)
 
+    @cache
+    def message_count(item: WorknodeId) -> int:
+        return len(task_messages(node.replica.store, item))
+
     if index is not None:
         known.forget_changed(node.replica.store)
         flags = {}
         for task, parent in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
-            key = task, len(task_messages(node.replica.store, task)), is_cancelled(parent)
+            messages = sum(map(message_count, (task, *lineage(node.replica.store, parent))))
+            key = task, messages, is_cancelled(parent)
             flags[key] = known.flags[key] if key in known.flags else _flags(node.replica, task)
             await slices.next()
             await node.settled()

@@ -19,7 +19,7 @@ from crdt.codec import encode
 from mesh.core import sessions
 from mesh.core.workers import is_job_session
 from mesh.features.agents.registry import agent_of, session_name
-from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER
+from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER, inherited_messages
 from mesh.features.policy.edits import (
     COMMENTS,
     TEXTS,
@@ -51,6 +51,7 @@ class Correction(NamedTuple):
         is_now: It was sent with `--now`.
         was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
         is_read: Someone has marked the message as read.
+        is_inherited: It is a message to a task above this one.
     """
 
     hlc: int
@@ -62,6 +63,7 @@ class Correction(NamedTuple):
     is_now: bool = False
     was_open: bool = False
     is_read: bool = False
+    is_inherited: bool = False
 
     @property
     def key(self) -> str:
@@ -96,7 +98,8 @@ def corrections_of(replica: Replica, task: WorknodeId) -> list[Correction]:
 
 
 def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
-    for message in task_messages(replica.store, task):
+    inherited = set(inherited_messages(replica, task))
+    for message in inherited.union(task_messages(replica.store, task)):
         fields = read_fields(replica, message)
         body, by = fields.cells.get((NS_PLAIN, "body", REGISTER)), fields.register(NS_PLAIN, SENDER)
         stored = to_json(fields.register(NS_PLAIN, CORRECTION))
@@ -111,6 +114,7 @@ def _messages(replica: Replica, task: WorknodeId) -> Iterator[Correction]:
                 is_now=mark.get("is_now") is True,
                 was_open=mark.get("was_open") is True,
                 is_read=bool(fields.members(NS_PLAIN, READ_BY, SET)),
+                is_inherited=message in inherited,
             )
 
 
@@ -186,4 +190,8 @@ def unseen_by(replica: Replica, task: WorknodeId, claim: Step) -> list[Correctio
     version = version_of(replica, task, claim) if corrections else None
     if version is not None:
         return [one for one in corrections if one.key not in version.seen]
-    return [one for one in corrections if one.hlc > claim.hlc and not one.is_read]
+    later = (one for one in corrections if one.hlc > claim.hlc)
+    # The readers of an inherited message may be those of other tasks.
+    return [
+        it for it in later if not it.is_read or (it.is_inherited and is_workers(replica, claim))
+    ]

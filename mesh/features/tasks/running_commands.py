@@ -1,7 +1,7 @@
 """
 The commands that this node's workers are running, and the streams that tell them of a lost claim.
 
-A stream sleeps until its task or an ancestor has changed, or the task has a new message.
+A stream sleeps until its task or an ancestor has changed, or has a new message.
 The claim reaper's pass compares the changed items with the streams, so a running job causes no work
 of its own.
 """
@@ -74,7 +74,8 @@ class RunningCommands:
             return
         for commands in self.by_task.values():
             for command in commands:
-                items = chain(command.depends_on, task_messages(store, command.task))
+                messages = (task_messages(store, item) for item in command.depends_on)
+                items = chain(command.depends_on, *messages)
                 if is_rebuilt or not self._changed.isdisjoint(items):
                     command.wake.set()
         self._changed.clear()

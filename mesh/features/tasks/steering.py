@@ -39,6 +39,7 @@ class NewCorrection(TypedDict):
     text: str
     fields: list[str]
     is_now: bool
+    is_inherited: bool
 
 
 class Instructions(TypedDict):
@@ -78,6 +79,7 @@ async def instructions(context: Context, args: WorkerInstructionsArgs) -> Instru
                 "text": one.text,
                 "fields": list(one.fields),
                 "is_now": one.is_now,
+                "is_inherited": one.is_inherited,
             }
             for one in filter(is_trusted, corrections)
         ],

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Iterator
-from typing import Final, Literal, NamedTuple, TypedDict
+from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK, OP_RESULT
@@ -17,7 +17,7 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.attempt_notes import CHECK, SUMMARY, cut, notes_of
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.usage import Run, runs_of
-from mesh.features.memory.messages import message_view, messages_to
+from mesh.features.memory.messages import inherited_messages, message_view, messages_to
 from mesh.operations.context import Context
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import RETURNS
@@ -49,6 +49,7 @@ class LogEntry(TypedDict):
         runs: The runs that it is about, by the numbers that people see. There are several if the
             same happened to each; the entry then has the place of the last.
         is_agent: A program wrote it, as far as names tell.
+        is_inherited: Present if it is a message to a task above this one.
     """
 
     kind: Kind
@@ -57,6 +58,7 @@ class LogEntry(TypedDict):
     is_agent: bool
     at: str
     text: str
+    is_inherited: NotRequired[bool]
 
 
 class _Fact(NamedTuple):
@@ -66,6 +68,7 @@ class _Fact(NamedTuple):
     is_agent: bool
     text: str
     run: int | None = None
+    is_inherited: bool = False
 
 
 async def work_log(
@@ -88,6 +91,8 @@ async def work_log(
     facts = [*endings, *(fact for fact in comments if fact.hlc not in doubted)]
     facts = _with_notes(context, task, runs, facts, trusts)
     facts += _messages(context, messages, trusts)
+    inherited = _messages(context, sorted(inherited_messages(context.node.replica, task)), trusts)
+    facts += (fact._replace(is_agent=False, is_inherited=True) for fact in inherited)
     return _limited(_merged(sorted(map(_attributed, facts), key=lambda fact: fact.hlc)))
 
 
@@ -201,6 +206,8 @@ def _merged(facts: list[_Fact]) -> list[LogEntry]:
             "at": iso(milliseconds(fact.hlc)),
             "text": cut(fact.text.strip(), ENTRY_CHARACTERS_MAX),
         }
+        if fact.is_inherited:
+            entries[key]["is_inherited"] = True
     return list(entries.values())
 
 

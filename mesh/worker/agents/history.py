@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from mesh.worker.agents.sizing import WHOLE, Item
+from mesh.worker.steering import INHERITED
 
 Entry = Mapping[str, Any]
 
@@ -50,6 +51,7 @@ def log_items(entries: Sequence[Entry]) -> Iterator[tuple[str, Item]]:
             continue
         (label, placeholder), runs = _KINDS[entry["kind"]], entry["runs"]
         label = label.format(run=runs[-1] if runs else "", by=entry["by"][:_NAME_CHARACTERS_MAX])
+        label += INHERITED if entry.get("is_inherited") else ""
         label += f" ({len(runs)} times alike)" if len(runs) > 1 else ""
         yield placeholder, Item(label, entry["text"], weight, entry["kind"] in _WITH_OUTPUT)
 

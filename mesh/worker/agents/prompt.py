@@ -181,13 +181,15 @@ def _context(brief: Mapping[str, Any]) -> Iterator[Item]:
         if criteria := parent.get("acceptance_criteria"):
             yield Item(f"That {kind} as a whole must meet", criteria, 2 * weight)
         if goal is not None and is_goal:
-            yield from _plan(goal, {other["id"] for other in brief["prerequisites"]})
+            yield from _plan(goal, brief)
 
 
-def _plan(goal: Mapping[str, Any], listed: set[str]) -> Iterator[Item]:
+def _plan(goal: Mapping[str, Any], brief: Mapping[str, Any]) -> Iterator[Item]:
+    listed = {other["id"] for other in brief["prerequisites"]}
+    logged = {entry["text"] for entry in brief.get("work_log", ()) if entry.get("is_inherited")}
     if goal["rationale"]:
         yield Item("Its planner's rationale", goal["rationale"], 8)
-    for _, remark in log_items(goal["remarks"]):
+    for _, remark in log_items([it for it in goal["remarks"] if it["text"] not in logged]):
         yield evolve(remark, label=f"On that goal, {remark.label}")
     siblings = [
         f"{other['short']} {_quoted(other['title'])} ({other['stage']})"

@@ -247,3 +247,18 @@ def test_a_plain_command_is_not_interrupted_but_its_delivery_returns(site):
     site.end(2)
     assert run.result(60) is Outcome.DONE
     assert site.landed_turn() == 2 and not alerted(site.ana)
+
+
+def test_messages_to_its_goal_reach_an_agent_once_and_interrupt_it(site):
+    goal = site.ana.new("Speed", breakdown=True)
+    site.task = site.ana.new("Prices", under=goal)
+    site.ana.call("tell", {"to": goal, "text": "Be quick"})
+    run = site.start()
+    assert site.prompt(1).count("Be quick") == 1
+    site.wake()
+    tell(site.ana, goal, now=True)
+    site.wake()
+    assert site.prompt(2).count("Use Redis") == 1
+    site.end(2)
+    assert run.result(60) is Outcome.DONE
+    assert site.landed_turn() == 2 and not alerted(site.ana)

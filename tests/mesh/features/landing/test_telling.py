@@ -389,3 +389,53 @@ async def test_a_name_means_the_living_machine_or_agent_or_is_refused(tmp_path):
         await anna.do("revoke", who=old.node.node_key.hex(), yes=True)
         with pytest.raises(NotFound):
             await anna.do("tell", to=old.node.node_key.hex(), text="Hello")
+
+
+def test_a_message_to_a_parent_reaches_current_and_later_runs_below_it(nodes):
+    person, job = nodes.client(PERSON), nodes.client(JOB)
+    epic, other = person.new("Epic"), person.new("Other")
+    running = person.new("Running", under=person.new("Part", under=epic))
+    attempt = begin(job, running)
+    job.call("tell", {"to": epic, "text": "An agent corrects nothing"})
+    told = person.call("tell", {"to": epic, "text": "Use Redis", "now": True})
+    assert running[:8] in told["outlook"]
+    assert len(job.call("worker_status", attempt)["urgent"]) == 1
+    assert [one["text"] for one in take_turn(job, attempt, 2)["corrections"]] == ["Use Redis"]
+    deliver(job, attempt)
+    assert (states(person, running), states(person, other)) == (["seen"], [])
+    later = person.new("Later", under=epic)
+    (entry,) = job.call("brief", {"node": later})["work_log"]
+    assert (entry["text"], entry["is_inherited"]) == ("Use Redis", True)
+    by_hand = nodes.client("@claude:7:1")
+    by_hand.call("claim", {"node": later})
+    assert [message["text"] for message in by_hand.call("inbox", {})] == ["Use Redis"]
+
+
+@pytest.mark.parametrize("is_delivered", [True, False])
+def test_a_message_to_a_parent_returns_nothing_and_flags_only_later_deliveries(nodes, is_delivered):
+    person, job = nodes.client(PERSON), nodes.client(JOB)
+    task = person.new("Part", under=(epic := person.new("Epic")))
+    attempt = begin(job, task)
+    if is_delivered:
+        deliver(job, attempt)
+    tell(person, epic, now=True)
+    if not is_delivered:
+        deliver(job, attempt)
+    land(job, task)
+    assert person.stage(task) == "done"
+    assert states(person, task) == ["late" if is_delivered else "missed"]
+    assert alerted(person) == (set() if is_delivered else {task})
+
+
+def test_a_released_nodes_message_to_a_parent_flags_nothing_below(nodes, monkeypatch):
+    async def send(*arguments, correction, real=messages.send):
+        del correction["descends"]
+        return await real(*arguments, correction=correction)
+
+    monkeypatch.setattr(messages, "send", send)
+    person, job = nodes.client(PERSON), nodes.client(JOB)
+    task = person.new("Part", under=(epic := person.new("Epic")))
+    attempt = begin(job, task)
+    tell(person, epic)
+    deliver(job, attempt)
+    assert not is_flagged(person, task)
