@@ -22,7 +22,7 @@ from capability.permissions import DELEGATE, READ
 from capability.verdict import Verdict
 from crdt.classes import define, field
 from crdt.hlc import COUNTER_BITS, milliseconds
-from mesh.core.errors import BackPressure, Denied
+from mesh.core.errors import Denied
 from mesh.core.inputs import Now
 from mesh.core.status_texts import LOG_ENDED
 from mesh.replica.state.authorize import authorize_op
@@ -40,7 +40,7 @@ REVOKED_HINT: Final = (
     "later writes are invalid; if this is a mistake, get a ticket from `mesh invite`, then run: "
     "mesh down, mesh doctor --repair --ticket TICKET, mesh up"
 )
-#: Named sessions per node; each costs one authority entry. An estimate: a machine runs tens.
+#: Named sessions that get their own grant; later ones use the node's. A machine runs tens.
 SESSIONS_MAX: Final = 1_024
 #: Grants to this node that are tried in search of a chain short enough to present. An estimate.
 MEMBERSHIPS_MAX: Final = 16
@@ -279,30 +279,15 @@ class SessionGrants:
         Return the grant to issue to a named session, delegated from the node's grant *under*.
 
         None if the session needs no grant of its own, or none can be issued.
-
-        Raises:
-            BackPressure: `SESSIONS_MAX` sessions are in use.
         """
         if not session or under.akind == SESSION or not may_issue(under, 0):
             return None
         if self.has_forked(LANE_AUTHORITY) or self.end_reason(LANE_AUTHORITY):
             return None
-        grant = session_grant(under, self.author, session, name)
-        if not self.may_delegate(under, grant, now):
+        if not self._of_session(session) and len(self._sessions) >= SESSIONS_MAX:
             return None
-        self._index_new_grants()
-        if (
-            sum(
-                issued.counts
-                for issued_grants in self._sessions.values()
-                for issued in issued_grants
-            )
-            >= SESSIONS_MAX
-        ):
-            raise BackPressure(
-                f"this node already has the maximum of {SESSIONS_MAX} named sessions"
-            )
-        return grant
+        grant = session_grant(under, self.author, session, name)
+        return grant if self.may_delegate(under, grant, now) else None
 
     def may_delegate(self, under: Authority, grant: Grant, now: Now) -> bool:
         """Whether the caveats of the whole chain of *under* allow issuing *grant* now."""

@@ -10,7 +10,7 @@ from capability.entry import KIND_DATA
 from capability.limits import NEVER_MS
 from crdt.codec import encode
 from mesh.core.effects import Persist, Reply, Send
-from mesh.core.errors import BackPressure, Denied
+from mesh.core.errors import Denied
 from mesh.core.inputs import LOCAL, IssueGrant
 from mesh.core.records import PutEntry
 from mesh.core.writes import (
@@ -71,12 +71,16 @@ def test_the_grant_made_for_a_local_write_shows_in_the_frontier() -> None:
     assert harness.node.replica.port.roots() == before
 
 
-def test_sessions_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sessions_beyond_the_limit_write_without_a_new_grant(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr("mesh.replica.write.session_grants.SESSIONS_MAX", 1)
     harness = MemberHarness()
     harness.node.write(field_of(harness, "a"), session="one")
-    with pytest.raises(BackPressure):
-        harness.submit(field_of(harness, "a"), session="two")
+    replica = harness.node.replica
+    grants, writes = replica.port.own_heads(replica.author)
+    harness.node.write(field_of(harness, "b"), session="two")
+    assert replica.port.own_heads(replica.author) == (grants, writes + 1)
     harness.node.write(field_of(harness, "a", 2), session="one")
 
 

@@ -20,7 +20,7 @@ from capability.ids import session_id
 from capability.links import AuthorityEntry
 from capability.ops import Op
 from capability.verdict import Verdict
-from mesh.core.errors import BackPressure, Denied
+from mesh.core.errors import Denied
 from mesh.core.inputs import Now
 from mesh.core.records import PutMeta
 from mesh.engine.hello import read_chain
@@ -186,8 +186,7 @@ def test_sessions_are_granted_up_to_the_limit(
     for name in ("one", "two"):
         assert grants_of(harness).needed_grant(under, session_id(name), name, now) is not None
         harness.node.write(field_of(harness, name), session=name)
-    with pytest.raises(BackPressure, match="2 named sessions"):
-        grants_of(harness).needed_grant(under, session_id("three"), "three", now)
+    assert grants_of(harness).needed_grant(under, session_id("three"), "three", now) is None
 
 
 def test_write_does_not_scan_every_grant_issued_to_this_node(
