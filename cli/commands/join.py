@@ -337,7 +337,7 @@ def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> Non
                 (path / name).unlink(missing_ok=True)
     # Keep an encrypted folder: the next attempt would recreate it unencrypted.
     home_folder = [path] if fscrypt.state(path) == fscrypt.OFF else []
-    for folder in (path / "run", path / "processes", *home_folder):
+    for folder in (path / "run", path / "processes", path / "agents", *home_folder):
         # Ignore a folder that is missing or contains other files.
         with suppress(OSError):
             folder.rmdir()

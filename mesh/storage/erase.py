@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import shutil
 from pathlib import Path
 from typing import Final
 
-from mesh.storage import attempt_logs, blobs, spool
+from mesh.storage import attempt_logs, blobs, local_agents, spool
 
 #: The last two are left by an interrupted backup and restore.
 _FOLDERS: Final = (blobs.FOLDER, attempt_logs.FOLDER, spool.FOLDER, "backup.part", "restoring")
@@ -24,6 +25,7 @@ _FILES: Final = (
 
 def delete_remains(home: Path) -> list[Path]:
     """Delete stored files, logs, and earlier keys and databases; return those that remain."""
+    local_agents.prune(home, (), math.inf)
     for folder in _FOLDERS:
         shutil.rmtree(home / folder, ignore_errors=True)
     remaining = [home / folder for folder in _FOLDERS if (home / folder).exists()]

@@ -46,7 +46,7 @@ class SpoolEntry(NamedTuple):
 def save(home: Path, worker: Process, entry: SpoolEntry) -> Path:
     """Durably save a task run's unreported outcome, and return the file. Raises OSError."""
     path = home / FOLDER / f"{worker.text()}+{entry.task}-{entry.attempt}.json"
-    _write(path, json.dumps(entry._asdict()))
+    write_durably(path, json.dumps(entry._asdict()))
     return path
 
 
@@ -60,7 +60,9 @@ def may_pass(error: MeshError | OSError) -> bool:
 def save_upload(home: Path, upload: Mapping[str, Any]) -> None:
     """Durably save the arguments of a `file_upload` that has failed. Raises OSError."""
     text = json.dumps(upload)
-    _write(home / FOLDER / _UPLOADS / f"{hashlib.sha256(text.encode()).hexdigest()}.json", text)
+    write_durably(
+        home / FOLDER / _UPLOADS / f"{hashlib.sha256(text.encode()).hexdigest()}.json", text
+    )
 
 
 def upload_files(home: Path) -> list[Path]:
@@ -69,7 +71,8 @@ def upload_files(home: Path) -> list[Path]:
     return sorted(found, key=lambda path: path.stat().st_mtime_ns)
 
 
-def _write(path: Path, text: str) -> None:
+def write_durably(path: Path, text: str) -> None:
+    """Replace a file in a folder of the home atomically. Raises OSError."""
     for folder in (path.parent.parent, path.parent):
         folder.mkdir(mode=0o700, exist_ok=True)
     partial = path.with_suffix(".partial")

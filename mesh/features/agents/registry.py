@@ -8,6 +8,7 @@ agent made a claim, and a session never gets a second item.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from contextlib import suppress
 from typing import Final
 
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId, own_key, session_id, worknode_id
@@ -15,9 +16,12 @@ from capability.limits import NAME_BYTES_MAX
 from capability.ops import NS_PLAIN, NS_SELF
 from mesh.core import sessions
 from mesh.core.writes import Create, Increment, SetRegister, Write
+from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import session_of
+from mesh.storage import local_agents
+from mesh.storage.local_agents import LocalAgent
 from mesh.worknode.folders import folder_writes
 from mesh.worknode.node_profile import FOLDER, NO_SESSION, folder_of, profile_id
 from mesh.worknode.reading import Readable, read_fields
@@ -168,6 +172,24 @@ def process_of(replica: Readable, agent: WorknodeId) -> sessions.Process | None:
     """Return the OS process whose exit means that the agent is gone; None if none is recorded."""
     process = read_fields(replica, agent).register(NS_SELF, _PROCESS)
     return sessions.read_process(process) if isinstance(process, str) else None
+
+
+def local_agent(node: Node, session: bytes) -> LocalAgent:
+    """Return the name and the process of the session with this id on *node*."""
+    agent = agent_of(node.replica, node.node_key, session)
+    if not node.replica.store.exists(agent):
+        return local_agents.load(node.home.path, session) or LocalAgent("", None)
+    return LocalAgent(session_name(node.replica, agent), process_of(node.replica, agent))
+
+
+def register_locally(node: Node, session: str, process: str) -> None:
+    """Note in the home what `agent_writes` would record, if the node may not write that."""
+    key = session_id(session)
+    found = sessions.read_process(process) or local_agent(node, key).process
+    if sessions.has_program_id(session) and found is not None and not is_running(found):
+        found = None
+    with suppress(OSError):  # The write that follows reports a full disk.
+        local_agents.save(node.home.path, key, LocalAgent(session, found))
 
 
 def agent_name(replica: Readable, agent: WorknodeId) -> str:

@@ -27,7 +27,7 @@ from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.agents.registry import agent_of, folder, process_of, session_name
+from mesh.features.agents.registry import agent_of, folder, local_agent, process_of
 from mesh.features.policy.plan_alerts import end_plan_alerts
 from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.claim_outcomes import (
@@ -49,7 +49,7 @@ from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.storage import attempt_logs, spool, worker_registry
+from mesh.storage import attempt_logs, local_agents, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
 from mesh.worknode.store import STATUS
@@ -91,6 +91,9 @@ async def prune_local_files(node: Node) -> None:
     async def step() -> None:
         await trio.to_thread.run_sync(_clean_up_files, node.home.path, node.now().wall_ms / 1_000)
         await prune_sessions(node)
+        await refresh_backlog(node, TimeSlices(node, is_background=True))
+        claiming = {claim.session for claim in node.tasks.claims_of(node.node_key).values()}
+        local_agents.prune(node.home.path, claiming, node.now().wall_ms / 1_000)
 
     await poll(node, "old logs", step, TIDY_S, starts_now=True)
 
@@ -184,7 +187,7 @@ async def _dead_sessions(node: Node, sessions: set[bytes]) -> set[bytes]:
     slices, dead = TimeSlices(node), set()
     is_alive = cache(is_running)  # One process may run thousands of agents.
     for session in sessions:
-        process = process_of(node.replica, agent_of(node.replica, node.node_key, session))
+        process = local_agent(node, session).process
         if process is not None and not is_alive(process):
             dead.add(session)
         await slices.next()
@@ -201,8 +204,7 @@ def _holds(node: Node, task: WorknodeId, claim: Step) -> bool:
 
 
 def _context_of(node: Node, claim: Step) -> Context:
-    agent = agent_of(node.replica, node.node_key, claim.session)
-    return Context(node, is_running=True, session=session_name(node.replica, agent))
+    return Context(node, is_running=True, session=local_agent(node, claim.session).session)
 
 
 async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
@@ -222,7 +224,8 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
         fields = (("session", context.session), ("task", task.hex()))
         node.log(Log("info", "session.ended", fields))
         agent = agent_of(node.replica, node.node_key, claim.session)
-        await node.submit([SetRegister(agent, *STATUS, "disconnected")])
+        if node.replica.store.exists(agent):
+            await node.submit([SetRegister(agent, *STATUS, "disconnected")])
         await _hold_if_deadly(context, task, claim)
 
 

@@ -36,7 +36,13 @@ from mesh.features.agents.claim_views import (
     next_step_hint,
     work_view,
 )
-from mesh.features.agents.registry import agent_of, agent_writes, cross_region_writes, region_of
+from mesh.features.agents.registry import (
+    agent_of,
+    agent_writes,
+    cross_region_writes,
+    region_of,
+    register_locally,
+)
 from mesh.features.memory.handlers import comment_on
 from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
@@ -379,6 +385,7 @@ async def submit_as_agent(
         if not extra:
             raise
         # A member that is limited to one subtree cannot write to the agents folder.
+        register_locally(node, session, process)
         await context.submit(writes)
     except Conflict as error:
         raise already_claimed_error(context, task_id) from error

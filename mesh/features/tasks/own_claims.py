@@ -7,7 +7,7 @@ from collections import defaultdict
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.sessions import Process
-from mesh.features.agents.registry import agent_of, process_of
+from mesh.features.agents.registry import agent_of, local_agent
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.timeslice import TimeSlices
@@ -69,7 +69,7 @@ class ClaimWatch:
         if (claim := _own_claim(node, task)) is None:
             return
         agent = agent_of(node.replica, node.node_key, claim.session)
-        process = process_of(node.replica, agent)
+        process = local_agent(node, claim.session).process
         self._holders[task] = agent, process
         self._tasks[agent].add(task)
         if process is not None:
