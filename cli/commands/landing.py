@@ -130,6 +130,7 @@ def land(
         job = LandingJob(lander, holder)
         follow_as_lander(connection, job)
         job.run(connection, watch=holder is not None if watch is None else watch)
+        connection.hand_over(connection.stopping.is_set)
     is_stopped = connection.stopping.is_set()
     return _summarize(app, lander, writer, job.waiting, is_stopped=is_stopped)
 

@@ -243,6 +243,7 @@ def _model_of(roles: Sequence[Mapping[str, Any]], role: str) -> str | None:
 def _run(app: App, worker: Worker, jobs: int) -> int:
     with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
+        worker.connection.hand_over(lambda: bool(received))
     if worker.landing is not None:
         branch = worker.landing.lander.remote.branch
         note_unlanded(worker.connection, branch, worker.task_filter.get("under"))

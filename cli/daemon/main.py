@@ -161,7 +161,7 @@ async def _run(
         with bind_socket(node.home) as listener:
             async with trio.open_nursery() as nursery:
                 # Handle signals before reporting readiness: the caller may stop the node at once.
-                await nursery.start(_stop_on_signals, stop)
+                await nursery.start(_stop_on_signals, node, stop)
                 await nursery.start(watch_home, node.home.lock_path)
                 if options.unsaved_settings is not None:
                     from cli.daemon import settings  # noqa: PLC0415 - it imports click
@@ -256,13 +256,19 @@ async def _ping_watchdog(manager: ServiceManager) -> None:
         await trio.sleep(manager.ping_s)
 
 
-async def _stop_on_signals(stop: Any, task_status: Any) -> None:
+async def _stop_on_signals(node: Any, stop: Any, task_status: Any) -> None:
     import trio  # noqa: PLC0415 - as above
+
+    from mesh.replica.transient import is_ephemeral  # noqa: PLC0415 - as above
 
     with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
         task_status.started()
-        async for _ in signals:
-            stop.set()
+        if await anext(signals) == signal.SIGTERM and is_ephemeral(node.replica, node.node_key):
+            from mesh.features.cluster.handover import outlast_workers  # noqa: PLC0415 - rare
+
+            await outlast_workers(node)
+        stop.set()
+        await trio.sleep_forever()
 
 
 def _first(group: BaseExceptionGroup[BaseException]) -> BaseException:

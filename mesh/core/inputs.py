@@ -207,6 +207,8 @@ class Confirm:
     """A request that waits, briefly, until the connected peers have seen this node's claims."""
 
     request: int
+    #: Peers to connect to, even if the mesh is too large to link every pair.
+    peers: tuple[NodeKey, ...] = ()
 
 
 @frozen

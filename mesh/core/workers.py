@@ -18,6 +18,9 @@ UNKNOWN_OUTCOME: Final = (
     "This exclusive task was interrupted and may be partly or wholly done. "
     "Check its effects, then answer to run it again, or cancel it."
 )
+#: How long an ephemeral machine hands over after a signal: within the 30 s that Kubernetes and
+#: Slurm allow by default.
+HANDOVER_S: Final = 20.0
 _JOB_SESSION: Final = re.compile(r"@worker-\d+[:.]")
 
 

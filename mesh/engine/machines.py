@@ -130,7 +130,8 @@ class Machines:
             case Idle():
                 return self.beats.set_idle(item)
             case Confirm():
-                return self.confirmations.confirm(item, now)
+                dials = [dial for key in item.peers for dial in self.voting.pin_link(key, now)]
+                return dials + self.confirmations.confirm(item, now)
             case Leave(request):
                 return self.voting.leave(request, now)
             case _:

@@ -13,6 +13,7 @@ from typing import Any, Final, cast
 
 import trio
 
+from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.ids import NodeKey, WorknodeId
 from capability.keys import SeedSigner, self_test
 from crdt.classes import define, field
@@ -223,6 +224,15 @@ class Node:
     def peers_gone(self) -> list[NodeKey]:
         """Return the known peers that are not connected. Cost: O(peers)."""
         return [view.node for view in self.known_peers() if view.node and view.state != "connected"]
+
+    def peers_with_own_log(self) -> set[NodeKey]:
+        """Return the connected peers that are known to store all entries of this node."""
+        engine, ledger = self._parts.driver.engine, self.replica.entry_store.ledger
+        lanes = (ledger.lane(self.node_key, number) for number in (LANE_AUTHORITY, LANE_DATA))
+        authority_hlc, data_hlc = (lane.facts(len(lane))[0] if lane else 0 for lane in lanes)
+        # Digests rarely match in a busy mesh, but confirmations cover only the data lane.
+        confirmed = engine.machines.confirmations.up_to_date() if data_hlc > authority_hlc else ()
+        return {*confirmed, *engine.reconcile.equal_peers()}
 
     def hellos(self) -> dict[NodeKey, Hello]:
         """Return the opening (hello) message in which each connected peer described itself."""

@@ -479,6 +479,11 @@ class HandoffArgs(TypedDict):
     note: str | None
 
 
+class HandoverArgs(TypedDict):
+    timeout: float
+    if_ephemeral: bool
+
+
 class HealthArgs(TypedDict):
     pass
 

@@ -66,6 +66,8 @@ class _Link:
     #: Lengths of this node's log: the last that was sent, and the last fully confirmed.
     requested: int = 0
     confirmed: int = 0
+    #: How much of it the peer has said that it stores.
+    stored: int = 0
     #: An answer that names entries which have not arrived yet.
     response: Seen | None = None
     is_late: bool = False
@@ -98,7 +100,7 @@ class Confirmations:
         if peer.features & FEATURE_CONFIRM:
             # Requests that are in progress do not wait for a new link.
             seq = max((request.seq for request in self._requests), default=0)
-            self._links[link] = _Link(peer.key, requested=seq, confirmed=seq)
+            self._links[link] = _Link(peer.key, confirmed=seq)
         return []
 
     def closed(self, link: int) -> None:
@@ -127,8 +129,13 @@ class Confirmations:
         if isinstance(message, Written):
             state.peer_request = message.seq
         else:
-            state.response = message
+            state.response, state.stored = message, message.seq
         return self.tick(now)
+
+    def up_to_date(self) -> set[NodeKey]:
+        """Return the connected peers that have said that they store this node's whole data lane."""
+        seq = self._seq(self.beats.signer.public)
+        return {state.peer for state in self._links.values() if state.stored >= seq}
 
     @property
     def deadline(self) -> int | None:

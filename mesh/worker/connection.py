@@ -12,6 +12,7 @@ from attrs import field, frozen
 from mesh.api.socket import client
 from mesh.core.errors import MeshError, NotFound, StorageError, Unavailable, UsageError
 from mesh.core.sessions import Process
+from mesh.core.workers import HANDOVER_S
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home
 from mesh.worker import legacy_node
@@ -29,6 +30,8 @@ _RETRY_S_MAX: Final = 2.0
 _NOTICE_S: Final = 5.0
 #: How often a lander sends its waiting evidence again.
 _UPLOADS_S: Final = 60.0
+#: The longest hand-over of a worker that no signal hurries. A guess: a gigabyte on a fast link.
+HANDOVER_S_MAX: Final = 60.0
 
 
 class NodeDown(Unavailable):
@@ -68,6 +71,31 @@ class Connection:
             self.outbox.flush(self.home.path, self.call_once)
         except OSError as error:
             self.note(f"evidence cannot be sent again: {error}")
+
+    def hand_over(self, is_hurried: Callable[[], bool]) -> None:
+        """On an ephemeral member, wait until a permanent one has its work, or say what is left."""
+        deadline_s = self.clock.now() + HANDOVER_S_MAX
+        self.send_uploads()
+        while True:
+            if is_hurried():
+                deadline_s = min(deadline_s, self.clock.now() + HANDOVER_S)
+            try:
+                arguments = {"timeout": 2, "if_ephemeral": True}
+                left = self._call_once("handover", arguments, timeout_s=HANDOVER_S)
+            except MeshError:
+                return  # The node has stopped, or is too old.
+            if left["done"]:
+                return
+            if self.clock.now() >= deadline_s:
+                break
+            self.note("handing over this machine's work to a permanent member")
+            self.clock.sleep(_RETRY_S_MIN)
+        parts = ["its latest writes"] if left["writes"] else []
+        parts += [f"{len(left['files'])} of its files and logs"] if left["files"] else []
+        self.note(
+            f"this machine is ephemeral, and no permanent one has confirmed {' and '.join(parts)}"
+            "; to wait longer, run: mesh leave --yes --timeout 600"
+        )
 
     def keep_sending_uploads(self) -> None:
         while not self.stopping.is_set():

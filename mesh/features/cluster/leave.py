@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Final
-
-import trio
 
 from capability.limits import LABEL_BYTES_MAX
 from capability.ops import NS_PLAIN, NS_SELF
@@ -13,8 +10,8 @@ from capability.values import Value
 from mesh.core.errors import Conflict, Denied, Precondition, Unavailable, UsageError
 from mesh.core.writes import ReleaseTask, SetRegister
 from mesh.features.agents.principals import nodes_of
-from mesh.features.agents.registry import agent_of, agent_writes, session_name
-from mesh.features.cluster.handlers import status_of, unsent
+from mesh.features.agents.registry import agent_writes, local_agent
+from mesh.features.cluster.handover import Handover, hand_over
 from mesh.features.files.log_publisher import LogPublisher
 from mesh.features.files.replication import sole_copies
 from mesh.node.node import Node
@@ -22,9 +19,6 @@ from mesh.operations.args import LeaveArgs, RenameArgs
 from mesh.operations.context import Context
 from mesh.worknode.node_profile import LEFT, NAME, MemberRef, has_left, profile_id
 from mesh.worknode.text import instant_value
-
-_POLL_S: Final = 0.05
-_FILES_POLL_S: Final = 0.25
 
 
 class RenameResult(MemberRef):
@@ -111,36 +105,30 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
             await LogPublisher.of(node).step(may_wait=False)
             await _set_profile_field(node, LEFT, instant_value(node.now().wall_ms))
         if not args["force"]:
-            deadline_s = trio.current_time() + args["timeout"]
-            try:
-                await _wait_until_replicated(context, args["timeout"])
-                await _hand_over_files(node, deadline_s)
-            except Unavailable:
-                await _set_profile_field(node, LEFT, None)
-                raise
+            left = await hand_over(node, args["timeout"])
+            if not (left["done"] or node.replica.writer.session_grants.revocation_reason()):
+                with suppress(Denied, Precondition):
+                    await _set_profile_field(node, LEFT, None)
+                raise _not_handed_over(left, args["timeout"])
             result["sole_copies"] = 0
         result["done"] = True
     return result
 
 
-async def _hand_over_files(node: Node, deadline_s: float) -> None:
-    """
-    Wait until another node has a copy of each attached file stored here, before leaving.
-
-    Raise `Unavailable` if that has not happened by *deadline_s*.
-    """
-    if node.replica.writer.session_grants.revocation_reason():
-        return
-    while waiting := await sole_copies(node):
-        if trio.current_time() >= deadline_s:
-            names = ", ".join(f"{record.name!r:.80}" for record in waiting[:3])
-            raise Unavailable(
-                f"cannot leave the mesh: no other permanent member has a copy of {len(waiting)} "
-                f"file(s) yet, such as {names}",
-                hint="keep a member with a current version and free file storage online and raise "
-                "--timeout, or abandon the files with --force",
-            )
-        await trio.sleep(_FILES_POLL_S)
+def _not_handed_over(left: Handover, timeout_s: float) -> Unavailable:
+    if left["writes"]:
+        return Unavailable(
+            f"cannot leave the mesh: no member has all of this node's writes after {timeout_s:g} s",
+            hint="check with `mesh peers` that a permanent member is connected, or abandon the "
+            "unsent writes with --force",
+        )
+    names = ", ".join(f"{name!r:.80}" for name in left["files"][:3])
+    return Unavailable(
+        f"cannot leave the mesh: no other permanent member has a copy of {len(left['files'])} "
+        f"file(s) yet, such as {names}",
+        hint="keep a member with a current version and free file storage online and raise "
+        "--timeout, or abandon the files with --force",
+    )
 
 
 async def _release_claims(node: Node) -> None:
@@ -150,22 +138,4 @@ async def _release_claims(node: Node) -> None:
         replica = node.replica
         claim = replica.store.task_state(task).holder
         if claim is not None and replica.author_of(claim.at) == node.node_key:
-            agent = agent_of(replica, node.node_key, claim.session)
-            await node.submit([ReleaseTask(task)], session=session_name(replica, agent))
-
-
-async def _wait_until_replicated(context: Context, timeout_s: float) -> None:
-    """Wait until another node has all of this node's writes; raise `Unavailable` on timeout."""
-    if context.node.replica.writer.session_grants.revocation_reason():
-        return
-    await context.node.seal()
-    await context.node.sync_now()
-    with trio.move_on_after(timeout_s):
-        while unsent(context) or not any(p["in_sync"] for p in status_of(context)["peers"]):
-            await context.emit({"unsent": unsent(context)})
-            await trio.sleep(_POLL_S)
-        return
-    raise Unavailable(
-        f"cannot leave the mesh: no member has all of this node's writes after {timeout_s:g} s",
-        hint="check the connections with `mesh peers`, or abandon the unsent writes with --force",
-    )
+            await node.submit([ReleaseTask(task)], session=local_agent(node, claim.session).session)

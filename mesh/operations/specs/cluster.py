@@ -219,6 +219,27 @@ FAMILY: Final = Family(
             ),
         ),
         Operation(
+            "handover",
+            "mesh.features.cluster.handover:handover",
+            (
+                Argument(
+                    "timeout",
+                    "number",
+                    default=SYNC_S_DEFAULT,
+                    least=0,
+                    most=3_600,
+                    value="S",
+                    help="The longest wait, in seconds.",
+                ),
+                Argument(
+                    "if_ephemeral", "flag", default=False, help="Do nothing on a permanent member."
+                ),
+            ),
+            is_command=False,
+            help="Wait until a permanent member has this node's writes, files and logs.",
+            answer="`done`, and what is left: `writes, files`",
+        ),
+        Operation(
             "down",
             "mesh.features.cluster.handlers:down",
             has_custom_command=True,

@@ -1,0 +1,110 @@
+"""The hand-over: a node that is about to vanish waits until a permanent member has its work."""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from typing import Final, TypedDict
+
+import trio
+
+from crdt.classes import define
+from mesh.core.errors import MeshError
+from mesh.core.inputs import Confirm
+from mesh.core.workers import HANDOVER_S
+from mesh.features.files.log_publisher import LogPublisher
+from mesh.features.files.replication import sole_copies
+from mesh.features.files.retention import is_permanent
+from mesh.node.node import Node
+from mesh.observe.processes import is_running
+from mesh.operations.args import HandoverArgs
+from mesh.operations.context import Context
+from mesh.replica.transient import is_ephemeral
+from mesh.storage.worker_registry import registrations
+
+_POLL_S: Final = 0.1
+#: Permanent members to which a link is opened, since a node of a large mesh may have none.
+_DIALLED_MAX: Final = 2
+
+
+class Handover(TypedDict):
+    """
+    What only this node has.
+
+    Attributes:
+        done: Nothing is left.
+        writes: No permanent member is known to have its latest writes.
+        files: The names of its files and logs of which no permanent member has confirmed a copy.
+    """
+
+    done: bool
+    writes: bool
+    files: list[str]
+
+
+@define
+class _Acknowledged:
+    """The lengths of this node's lanes that a permanent member is known to have."""
+
+    heads: tuple[int, int] = (0, 0)
+
+
+async def hand_over(node: Node, timeout_s: float = HANDOVER_S) -> Handover:
+    """
+    Wait up to *timeout_s* until permanent members have this node's writes, files and logs.
+
+    A timeout is no error: the result says what is left. A revoked node does not wait.
+    """
+    deadline_s, compared_s = trio.current_time() + timeout_s, -math.inf
+    while True:
+        with suppress(MeshError):  # What is in the log can be handed over even with a full disk.
+            await LogPublisher.of(node).step(may_wait=False)
+            if len(node.replica.pending):
+                await node.seal()
+        with trio.move_on_at(deadline_s), suppress(MeshError):
+            if _has_sole_writes(node):
+                await _ask_peers(node)
+            if _has_sole_writes(node) and trio.current_time() > compared_s + 1:
+                compared_s = trio.current_time()
+                await node.sync_now()
+        files = [record.name for record in await sole_copies(node)]
+        writes = _has_sole_writes(node)
+        is_done = not (writes or files)
+        is_revoked = node.replica.writer.session_grants.revocation_reason()
+        if is_done or is_revoked or trio.current_time() >= deadline_s:
+            return {"done": is_done, "writes": writes, "files": files}
+        await trio.sleep(_POLL_S)
+
+
+async def _ask_peers(node: Node) -> None:
+    alive, linked = node.beats.alive(node.now()), node.hellos()
+    keepers = [key for key in {*alive, *linked} - {node.node_key} if is_permanent(node, key)]
+    keepers.sort(key=lambda key: key not in linked)
+    await node.request(lambda number: Confirm(number, tuple(keepers[:_DIALLED_MAX])))
+
+
+def _has_sole_writes(node: Node) -> bool:
+    known, heads = node.services.get(_Acknowledged), node.replica.port.own_heads(node.node_key)
+    if any(is_permanent(node, key) for key in node.peers_with_own_log()):
+        known.heads = heads
+    return known.heads != heads or len(node.replica.pending) > 0
+
+
+async def handover(context: Context, args: HandoverArgs) -> Handover:
+    node = context.node
+    if args["if_ephemeral"] and not is_ephemeral(node.replica, node.node_key):
+        return {"done": True, "writes": False, "files": []}
+    return await hand_over(node, args["timeout"] if context.is_running else 0)
+
+
+async def outlast_workers(node: Node) -> None:
+    """
+    Wait up to `HANDOVER_S` for this machine's workers to exit, and hand over what is left.
+
+    Slurm and systemd signal all processes of a job at once, and a worker needs its node to the end.
+    """
+    workers = [registration.process for registration in registrations(node.home.path)]
+    with trio.move_on_after(HANDOVER_S):
+        while any(map(is_running, workers)):  # noqa: ASYNC110 - they are not its children
+            await trio.sleep(_POLL_S)
+        await hand_over(node)
