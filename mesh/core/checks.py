@@ -12,3 +12,8 @@ def differences(check: str | None, *, worker: str | None, project: str | None) -
         for whose, other in others.items()
         if other and other.split() != (check or "").split()
     ]
+
+
+def has_passed_text(command: str | None) -> str:
+    """Return how a worker's note on a check that has passed begins. Stored notes rely on it."""
+    return f"`{command}` passed"

@@ -9,9 +9,12 @@ from typing import Final, TypedDict
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import REGISTER, RegisterCell
+from mesh.core.checks import has_passed_text
 from mesh.core.errors import MeshError, NotFound
+from mesh.features.agents.attempt_notes import CHECK, notes_of
 from mesh.features.files.fetch import ensure_local
 from mesh.features.files.storage import FileStorage
+from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import (
     Landing,
     change_of,
@@ -113,7 +116,7 @@ def _commit(context: Context, task_id: WorknodeId) -> str:
 def _evidence(
     context: Context, task_id: WorknodeId, commit: str
 ) -> tuple[FileRecord | None, FileRecord | None]:
-    """Return the patch of *commit* from the worker that made it, and its check from a lander."""
+    """Return the patch of *commit* from the worker that made it, and its latest check."""
     replica = context.node.replica
     record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
     delivery = delivery_of(record, state)
@@ -125,9 +128,9 @@ def _evidence(
     if state.result is not None:
         landers = {replica.author_of(state.result.at)}
     delivered = delivery.document.get("commit")
+    workers = {author for author, attempt in state.claims if attempt == delivery.attempt}
+    workers = workers & {replica.author_of(delivery.dot)} or workers
     if commit == delivered:
-        workers = {author for author, attempt in state.claims if attempt == delivery.attempt}
-        workers = workers & {replica.author_of(delivery.dot)} or workers
         # What is attached later cannot change what reviewers see.
         patch = _latest(replica, task_id, "patch", {commit}, workers, before=delivery.hlc)
     else:
@@ -135,7 +138,26 @@ def _evidence(
         patch = _latest(replica, task_id, "patch", {commit}, claimants)
     commits = {commit, str(delivered)} if state.result is not None else {commit}
     # The agent may run on the lander's machine, but only until it has delivered.
-    return patch, _latest(replica, task_id, "check", commits, landers, after=delivery.hlc)
+    check = _latest(replica, task_id, "check", commits, landers, after=delivery.hlc)
+    early = _latest(replica, task_id, "check", commits, workers, before=delivery.hlc)
+    return patch, check or (early if early and _is_confirmed(replica, early) else None)
+
+
+def _is_confirmed(replica: Replica, early: FileRecord) -> bool:
+    """
+    Whether a check from before the delivery has passed by the word of its lander, or else worker.
+
+    A lander attaches nothing if it reuses that pass, or if its own output is the same.
+    """
+    task_id, command = early.owner, early.meta.get("command")
+    if early.meta.get("code") != "0":
+        return False
+    if receipts := receipts_of(replica, task_id):
+        last = receipts[-1]
+        if last["delivered"] == early.meta["commit"]:
+            return (last["command"], last["outcome"]) == (command, "passed")
+    notes = [note.text for note in notes_of(replica, task_id) if note.kind == CHECK]
+    return bool(notes) and notes[-1].startswith(has_passed_text(command))
 
 
 def _latest(

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import evolve, frozen
 
+from mesh.core.checks import has_passed_text
 from mesh.core.errors import MeshError, Unavailable
 from mesh.worker.git import evidence
 from mesh.worker.git.change import Change
@@ -143,7 +144,7 @@ class EarlyCheck:
             evidence.send(client, uploads)
         if isinstance(action, steps.Push):
             flake = ", at the second try" if action.is_flaky else ""
-            return f"`{command_of(merger.check)}` passed {place}{flake}", False
+            return f"{has_passed_text(command_of(merger.check))} {place}{flake}", False
         assert run is not None
         ending = f"`{command_of(run.command)}` {run.ending} {place}"
         if isinstance(action, steps.Return):

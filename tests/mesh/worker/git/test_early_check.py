@@ -40,6 +40,10 @@ def count(runs: Path) -> int:
     return len(runs.read_text().splitlines())
 
 
+def shown_check(member: Worker, task: str):
+    return member.client.call("diff", {"node": task})["check"]
+
+
 def outcome(member: Worker, task: str) -> str:
     log = member.client.call("brief", {"node": task})["work_log"]
     return next(entry["text"] for entry in reversed(log) if entry["kind"] == "check")
@@ -55,10 +59,12 @@ def test_a_failure_never_reaches_a_review_and_a_pass_is_reused(worker: Workers, 
 
     assert member.do(task, "mv bad good; touch left.cache").outcome is Outcome.DONE
     assert outcome(member, task).endswith("passed after the merge with main")
+    assert shown_check(member, task)["passed"]
     member.client.nodes.client("@anna").call("review", {"node": task, "approve": True})
     member.land()
     shown = member.client.show(task)
     assert (shown["landing"]["status"], count(runs)) == ("checked", 4)
+    assert shown_check(member, task)["passed"]
     assert str(member.clone) not in runs.read_text()
 
 
@@ -69,6 +75,16 @@ def test_another_process_does_not_reuse_the_pass(worker: Workers, runs: Path):
     member.client.nodes.client("@anna").call("review", {"node": task, "approve": True})
     checking(worker, runs, name="two").land()
     assert (member.client.stage(task), count(runs)) == ("done", 2)
+    assert shown_check(member, task)["passed"]
+
+
+@pytest.mark.full
+def test_a_landers_own_check_is_shown_instead_of_the_workers(worker: Workers, runs: Path):
+    member = checking(worker, runs)
+    member.do(task := gated(member), "touch good")
+    member.client.nodes.client("@anna").call("review", {"node": task, "approve": True})
+    worker(name="two", branch="main", check="true").land()
+    assert shown_check(member, task)["command"] == "true"
 
 
 @pytest.mark.full
