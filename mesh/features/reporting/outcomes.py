@@ -19,6 +19,7 @@ from mesh.features.landing.receipts import (
 )
 from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
+from mesh.features.tasks.reruns import was_cut_off
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import is_landed_despite_cancellation
 from mesh.worknode.task_state import is_ok
@@ -45,6 +46,7 @@ class Flag(TypedDict):
         "flaky",
         "no_verdict",
         "instructions_changed",
+        "run_limit",
     ]
     message: str
 
@@ -139,3 +141,5 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
             "code": "no_verdict",
             "message": "no verdict: the agent did not say that it was done",
         }
+    if kept and was_cut_off(replica, task_id, kept[-1].claim.attempt):
+        yield {"code": "run_limit", "message": "run limit: it did not run again after its subtasks"}

@@ -100,7 +100,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
             return {**work_view(context, task_id), **follow_up}
         _reject_unseen_change(context, task_id)
         steering.require_up_to_date(context, task_id)
-        if waiting := _waiting_writes(context, task_id, args["result"]):
+        if waiting := await _waiting_writes(context, task_id, args["result"]):
             await context.submit(waiting)
         elif not needs_delivery(context, task_id):
             await _complete(context, task_id, args["result"], args["offline"])
@@ -160,19 +160,21 @@ def _open_subtasks(context: Context, task_id: WorknodeId) -> list[WorknodeId]:
     ]
 
 
-def _waiting_writes(context: Context, task_id: WorknodeId, result: str | None) -> list[Write]:
+async def _waiting_writes(context: Context, task_id: WorknodeId, result: str | None) -> list[Write]:
     """
     Return the writes that release a task until its open subtasks have ended, using no attempt.
 
-    There are none if it has no such subtasks, or has waited too often: a script may always add one.
+    There are none if it has no such subtasks, or has waited too often, which is recorded.
     """
     replica, subtasks = context.node.replica, _open_subtasks(context, task_id)
     claim = subtasks and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
     if not claim:
         return []
     names = ", ".join(short_id(replica, subtask) for subtask in subtasks[:LISTED_MAX])
-    rerun = reruns.rerun_writes(context, task_id, reruns.SUBTASKS, claim.attempt)
+    rerun = reruns.rerun_writes(context, task_id, reruns.SUBTASKS, claim.attempt, subtasks)
     if rerun is None:
+        if flag := reruns.cut_off_writes(context, task_id, claim.attempt):
+            await context.submit(flag)
         context.warn(f"the task has waited for subtasks too often, and does not wait for {names}")
         return []
     note = f"This task waited for its subtasks {names}. The result before them: {result or 'none'}"

@@ -2,28 +2,39 @@
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Collection
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_WORK
+from capability.ops import NS_PLAIN, NS_WORK
 from capability.permissions import WRITE
+from crdt.codec import encode
 from mesh.core.writes import Append, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.operations.context import Context
-from mesh.worknode.reading import log
+from mesh.replica.replica import Replica
+from mesh.worknode.reading import log, register
 from mesh.worknode.task_state import FREE, is_status_change
 
 _LOG: Final = "_reruns"
 SUBTASKS: Final = "subtasks"
 INTERRUPTED: Final = "interrupted"
 CRASHED: Final = "crashed"
-#: Guesses. A script that always adds a subtask repeats its effects in each run, so that limit is
-#: low. A task may itself have its worker stopped, as systemd does when memory runs out.
-RERUNS_MAX: Final = {SUBTASKS: 2, INTERRUPTED: 10, CRASHED: 2}
+#: Marks the attempt that finished its task although it had open subtasks.
+_CUT_OFF: Final = "cut_off"
+#: Guesses. A task may itself have its worker stopped, as systemd does when memory runs out.
+RERUNS_MAX: Final = {SUBTASKS: 49, INTERRUPTED: 10, CRASHED: 2}
+#: A script that adds the same subtasks again repeats its other effects too, so this is low.
+REPEATS_MAX: Final = 2
 
 
 def rerun_writes(
-    context: Context, task_id: WorknodeId, cause: str, attempt: int
+    context: Context,
+    task_id: WorknodeId,
+    cause: str,
+    attempt: int,
+    subtasks: Collection[WorknodeId] = (),
 ) -> list[Write] | None:
     """
     Return the writes that count a further run after *attempt*; None if *cause* is at its limit.
@@ -33,10 +44,38 @@ def rerun_writes(
     replica = context.node.replica
     steps = replica.store.worknodes[task_id].steps
     since = max((s.hlc for s in steps if is_status_change(s) and s.value in FREE), default=0)
-    own, records = f"{cause} {attempt}", log(replica, task_id, NS_WORK, _LOG)
-    earlier = {str(value) for hlc, _, value in records if hlc > since} - {own}
-    if sum(record.startswith(f"{cause} ") for record in earlier) >= RERUNS_MAX[cause]:
+    earlier: dict[str, list[str]] = {}
+    for hlc, _, value in log(replica, task_id, NS_WORK, _LOG):
+        match str(value).split():
+            case [name, number, *added] if hlc > since and name == cause and number != str(attempt):
+                earlier[number] = added
+    own = [_digest(replica, subtasks)] if subtasks else []
+    repeats = list(earlier.values()).count(own) if own else 0
+    if len(earlier) >= RERUNS_MAX[cause] or repeats >= REPEATS_MAX:
         return None
+    return _record(context, task_id, " ".join((cause, str(attempt), *own)))
+
+
+def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Write]:
+    """Return the writes that record that *attempt* gets no further run after its subtasks."""
+    return _record(context, task_id, f"{_CUT_OFF} {attempt}")
+
+
+def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
+    records = log(replica, task_id, NS_WORK, _LOG)
+    return any(value == f"{_CUT_OFF} {attempt}" for _, _, value in records)
+
+
+def _record(context: Context, task_id: WorknodeId, text: str) -> list[Write]:
     # A member that may only claim must still be able to release.
     may_count = permission_filter(context, WRITE)(task_id)
-    return [Append(task_id, NS_WORK, _LOG, own)] if may_count else []
+    return [Append(task_id, NS_WORK, _LOG, text)] if may_count else []
+
+
+def _digest(replica: Replica, subtasks: Collection[WorknodeId]) -> str:
+    """Return a word that is equal for subtasks with the same titles and descriptions."""
+    texts = {
+        encode(tuple(register(replica, task, NS_PLAIN, name) for name in ("title", "description")))
+        for task in subtasks
+    }
+    return hashlib.blake2b(b"".join(sorted(texts)), digest_size=8).hexdigest()

@@ -19,10 +19,10 @@ async def stage_of(member, task):
     return (await member.do("show", node=task))["stage"]
 
 
-async def runs_of_a_script_that_adds_a_subtask(member, task):
-    for run in range(1, 10):
+async def runs_of_a_script_that_adds_a_subtask(member, task, titles=("announce",) * 9):
+    for run, title in enumerate(titles, 1):
         await member.do("claim", node=task, session="script")
-        subtask = await member.new("announce", under=task)
+        subtask = await member.new(title, under=task)
         await member.do("done", node=task, session="script")
         if await stage_of(member, task) != "done":
             # The script may call `mesh done` twice.
@@ -40,6 +40,26 @@ async def test_a_task_that_always_gains_a_subtask_ends(tmp_path):
         assert await runs_of_a_script_that_adds_a_subtask(mesh.anna, task) == 3
         await mesh.anna.do("reopen", node=task)
         assert await runs_of_a_script_that_adds_a_subtask(mesh.anna, task) == 3
+
+
+@pytest.mark.parametrize(
+    ("titles", "runs"),
+    [
+        ("aaaa", 3),
+        ("ababab", 5),
+        pytest.param([f"stage {n}" for n in range(60)], 50, marks=pytest.mark.full),
+    ],
+)
+async def test_a_task_at_either_limit_is_flagged_until_it_ends_by_itself(tmp_path, titles, runs):
+    async with mesh_of(tmp_path) as mesh:
+        anna, task = mesh.anna, await mesh.anna.new("release")
+        assert await runs_of_a_script_that_adds_a_subtask(anna, task, titles) == runs
+        [flagged] = (await anna.do("report"))["flagged"]
+        assert (flagged["id"], flagged["flags"][0]["code"]) == (task, "run_limit")
+        await anna.do("reopen", node=task)
+        assert await runs_of_a_script_that_adds_a_subtask(anna, task, "abcd") is None
+        await anna.do("done", node=task, session="script")
+        assert (await anna.do("show", node=task))["flags"] == []
 
 
 async def test_only_so_many_interruptions_are_free_but_any_number_of_releases(tmp_path):
