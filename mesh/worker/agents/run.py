@@ -14,6 +14,7 @@ from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.metering import NOTHING, Counts, Meter
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
+from mesh.worker.agents.verdict import without_empty_heading
 from mesh.worker.clock import SYSTEM
 from mesh.worker.plain import LATER, REASON_CHARACTERS_MAX, OutputEnds
 from mesh.worker.protocols import Abort, Call, Command, Fault, Outcome, Report, Stream
@@ -274,7 +275,8 @@ class AgentRun:
         reading = self.job.read(f"{first.answer.strip()}\n\n{last}" if first else last)
         if first and last and isinstance(reading, Incomplete):
             # A clear reply settles what the first answer left in doubt.
-            reply = self.job.read(last)
+            is_plain = self.profile.read_event is None
+            reply = self.job.read(without_empty_heading(last) if is_plain else last)
             reading = reading if isinstance(reply, Incomplete) else reply
         if not isinstance(reading, Incomplete):
             return reading

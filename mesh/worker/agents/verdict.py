@@ -76,6 +76,12 @@ _LEAD_IN: Final = re.compile(
 _ANNOUNCEMENT: Final = re.compile(
     r"(?:^|\. )[\W\d_]*(?:(?:my|final) ){0,2}(?:verdict|decision|conclusion)[\W_]*\Z", re.IGNORECASE
 )
+#: A line that ends with a colon and attributes what follows to someone, and so is no heading.
+_ATTRIBUTION: Final = re.compile(
+    r"\b(?:print(?:s|ed)|says?|said|reads|shows|writes|wrote|outputs|returns|contains|asks?"
+    r"|quot\w+|example|author)\b",
+    re.IGNORECASE,
+)
 #: Code and quotations that may span lines, as CommonMark ends them. `open` is one without an end.
 _QUOTED: Final = re.compile(
     r"^[ \t]*(?:[-*+] |\d+[.)] )?(?P<fence>`{3,}+(?![^\n]*`)|~{3,}+)"
@@ -128,6 +134,20 @@ def find_verdict(answer: str, words: Sequence[str]) -> Verdict | None:
     if last is None:
         return None
     return Verdict(last.word, answer[last.end :].strip(), answer[: last.start].strip())
+
+
+def without_empty_heading(answer: str) -> str:
+    """
+    Take the colon from a heading, such as "Findings:", that a final `APPROVE:` follows.
+
+    After a colon, a verdict reads as a quotation. A script cannot rephrase it when it is asked to.
+    """
+    before, word, rest = answer.rpartition("\nAPPROVE:")
+    earlier, newline, heading = before.rstrip().rpartition("\n")
+    if not word or re.search(r"\n\s*\n", rest) or _ATTRIBUTION.search(heading):
+        return answer
+    gap = before[len(before.rstrip()) :]
+    return f"{earlier}{newline}{heading.rstrip(':*_')}{gap}{word}{rest}"
 
 
 def _report(answer: str, mentions: list[_Mention], success: str) -> _Mention | None:

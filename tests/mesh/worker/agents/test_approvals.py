@@ -179,3 +179,20 @@ def test_a_doubtful_review_is_asked_again_and_only_a_clear_reply_counts(reply: s
     verdicts = [call.arguments for call in report.records if call.operation == "gate_verdict"]
     assert [len(one["findings"]) for one in verdicts] == ([] if findings is None else [findings])
     assert (report.outcome is Outcome.DONE) == (findings is not None)
+
+
+def is_approved_by_script(answer: str) -> bool:
+    run = start("custom", job=Review("", {}))
+    run.feed("stdout", answer)
+    if run.follow_up(0) is not None:
+        run.feed("stdout", answer)
+    return run.finish(0).remark == "approved"
+
+
+@pytest.mark.parametrize("heading", ["Findings:\n", "ok\n**Lint output:**\r\n\r\n", "In src:\n\n"])
+def test_a_scripts_final_approval_counts_below_a_heading(heading: str):
+    line = "APPROVE: it is clean"
+    assert is_approved_by_script(f"{heading}{line}\n")
+    others = [form.format(line) for form in (*QUOTATIONS, "REJECT: a\nMore:\n{}", "{}\nREJECT: a")]
+    others += [form.format("APPROVE") for form in NEGATIONS]
+    assert [text for text in others if is_approved_by_script(heading + text)] == []
