@@ -60,7 +60,8 @@ _READ: Final = frozenset(
     {"id", "title", "priority", "estimated_minutes", "assignee", "labels", "dependencies"}
     | {"comments", "parent"}
     | _TEXTS.keys()
-    | _INSTANTS.keys()
+    # Released versions have this one in `source_extra`, so it is in both places.
+    | (_INSTANTS.keys() - {"defer_until"})
 )
 #: How Go writes an unset time.
 _NO_TIME: Final = "0001-01-01T00:00:00"

@@ -183,8 +183,8 @@ class _RowReader:
             is_valid = column.role in {"title", "status_category"} or _set_field(item, column, cell)
             if not is_valid:
                 item.warnings.append(f"{column.role} {cell!r:.40} is not recognized, kept as text")
-            # These two only influence the status.
-            if not is_valid or column.role in {"status_category", "cancelled"}:
+            # Two only influence the status. Released versions have the third in `source_extra`.
+            if not is_valid or column.role in {"status_category", "cancelled", "not_before"}:
                 self.extra.setdefault(column.heading, []).append(cell)
         self._resolve_status(item)
         extra = {name: cells if cells[1:] else cells[0] for name, cells in self.extra.items()}

@@ -136,3 +136,31 @@ async def test_a_trackers_id_finds_its_item(tmp_path):
         await beads(member, {"id": "shop-7kq"}, under="Keyed")
         with pytest.raises(UsageError, match="ambiguous"):
             await member.do("show", node="shop-7kq")
+
+
+@pytest.mark.parametrize(
+    ("box", "ending", "status"),
+    [
+        (" ", "done", "completed"),
+        (" ", "cancel", "cancelled"),
+        (" ", "show", "blocked"),
+        ("x", "show", "blocked"),
+    ],
+)
+async def test_deferring_an_open_line_leaves_a_finished_task_alone(tmp_path, box, ending, status):
+    async with offline_member(tmp_path / "a") as member:
+        await import_text(member, f"- [{box}] Polish\n", "a.md")
+        [task] = await member.do("list", kind="task")
+        await member.do(ending, node=task["id"])
+        await import_text(member, "- [>] Polish\n", "a.md")
+        assert (await member.do("show", node=task["id"]))["status"] == status
+
+
+async def test_a_defer_date_also_stays_in_source_extra(tmp_path):
+    date = "2099-01-01T00:00:00Z"
+    async with offline_member(tmp_path / "a") as member:
+        await beads(member, {"id": "a-1", "defer_until": date})
+        await import_text(member, f"id,title,defer_until\nb-1,Row,{date}\n", "a.csv")
+        for name in ("a-1", "b-1"):
+            fields = (await member.do("show", node=name))["fields"]
+            assert fields["source_extra"] == {"defer_until": date} and fields["not_before"]
