@@ -6,9 +6,10 @@ from typing import TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_APPROVAL
-from mesh.features.agents.attempt_notes import summary_of
+from mesh.features.agents.attempt_notes import SUMMARY, notes_of, summary_of
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, runs_of
+from mesh.features.landing.revert_records import original_of
 from mesh.operations.args import LandingCreditsArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -25,10 +26,12 @@ class Credits(TypedDict):
     """
     A delivered task's summary, the title of its goal, and who made and approved its change.
 
-    An agent is named by its program and, if that is known, its model.
+    An agent is named by its program and, if that is known, its model. `has_output` is as in
+    `has_command_output`.
     """
 
     summary: str | None
+    has_output: bool
     goal: str | None
     agents: list[str]
     reviewers: list[str]
@@ -41,10 +44,21 @@ async def show(context: Context, args: LandingCreditsArgs) -> Credits:
     goal = next((g for g in above if (one := store.worknodes.get(g)) and is_goal(one)), None)
     return {
         "summary": summary_of(replica, task),
+        "has_output": has_command_output(replica, task),
         "goal": None if goal is None else title_of(replica, goal),
         "agents": _agents(runs_of(replica, task)),
         "reviewers": _reviewers(replica, task),
     }
+
+
+def has_command_output(replica: Replica, task: WorknodeId) -> bool:
+    """Whether a task's summary may have a plain command's output, which can contain secrets."""
+    summarized = {note.attempt for note in notes_of(replica, task) if note.kind == SUMMARY}
+    # A lander writes a revert's summary. Only a person's claim has no lease.
+    return original_of(replica, task) is None and any(
+        run.claim.attempt in summarized and run.claim.value and not run.reported.agent
+        for run in runs_of(replica, task)
+    )
 
 
 def _agents(runs: list[Run]) -> list[str]:

@@ -13,6 +13,7 @@ from mesh.core.writes import AddToSet, Append, SetRegister, Write
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
+from mesh.features.landing.credits import has_command_output
 from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import (
@@ -90,6 +91,7 @@ class PullRequestBrief(TypedDict):
     What a pull request says about its task; `summary` is the agent's.
 
     Attributes:
+        has_output: As in `has_command_output`.
         floors: As in `Place`.
         landings: The commits with which the tasks that it was stacked on have landed.
     """
@@ -97,6 +99,7 @@ class PullRequestBrief(TypedDict):
     description: str
     acceptance: str
     summary: str
+    has_output: bool
     usage: Usage
     floors: list[str]
     landings: list[str]
@@ -162,6 +165,7 @@ async def brief(context: Context, args: PullRequestBriefArgs) -> PullRequestBrie
         "description": text(task_id, "description"),
         "acceptance": text(task_id, "acceptance_criteria"),
         "summary": summary_of(replica, task_id) or "",
+        "has_output": has_command_output(replica, task_id),
         "usage": total_usage(counted_runs(replica, task_id)),
         "floors": Stacks(context).floors(task_id),
         "landings": Stacks(context).landings(task_id),

@@ -12,6 +12,7 @@ from mesh.worker.forge.branches import branch_for, closing_nothing
 from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
 from mesh.worker.git.change import Change
+from mesh.worker.git.commit_body import publishes_output
 from mesh.worker.git.pull_branch import since_replaced
 from mesh.worker.git.pusher import lease
 from mesh.worker.git.remote import TargetRefused
@@ -154,7 +155,11 @@ class Proposal:
             listed = text.block("\n".join(candidate.check_files))
             remarks.append(f"**This changes files that define the check:**\n\n{listed}")
         check, short = command_of(self.judge.merger.check), self.delivery["short"]
-        sections = text.sections(self._brief, check, remarks)
+        brief = self._brief
+        # A forge may make the description the message of a commit.
+        if brief.get("has_output") and not publishes_output(self.server.repository):
+            brief = {**brief, "summary": ""}
+        sections = text.sections(brief, check, remarks)
         if pull is None or not (is_open or self._reopen(pull)):
             title, is_new = text.title(self.delivery["title"], short), True
             body = self._description(sections)

@@ -7,6 +7,7 @@ import textwrap
 from typing import TYPE_CHECKING, Final
 
 from mesh.worker.git.process import valid_unicode
+from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import one_line
 from mesh.worker.inert_text import inert
 
@@ -20,6 +21,11 @@ _CONTROL: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]|[\0-\x08\x0e-\x1f\x7f-\x84\
 _ACTIVE_LINE: Final = re.compile(
     r"\s*(?:(?!Then: )[\w-]+\s*:|BREAKING CHANGE|#|---|diff -|From |This reverts |\(cherry picked)"
 )
+
+
+def publishes_output(repository: Repository) -> bool:
+    """Whether a plain command's output may reach the git server, where nothing can redact it."""
+    return repository.flag("mesh.commitOutput", default=False)
 
 
 def summary_text(credits_: Credits) -> str:

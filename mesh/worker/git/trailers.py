@@ -9,7 +9,7 @@ from string import Template
 from typing import TYPE_CHECKING, Final
 
 from mesh.worker.git import landings
-from mesh.worker.git.commit_body import credit_text, summary_text
+from mesh.worker.git.commit_body import credit_text, publishes_output, summary_text
 from mesh.worker.git.process import is_commit_id, valid_unicode
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import one_line
@@ -42,7 +42,10 @@ def landing_message(
     """Return the message of a commit on *tip* whose second parent is *merged*; None to squash."""
     title = one_line(delivery["title"]) or f"Task {delivery['short']}"
     body = (summary_text(credits_), credit_text(credits_)) if credits_ else ("", "")
-    text = "\n\n".join(filter(None, (title if merged is None else f"Merge: {title}", *body)))
+    # A node of 0.4.0 does not say whose text it is.
+    has_output = credits_ and credits_.get("has_output", not credits_["agents"])
+    shown = body[1:] if has_output and not publishes_output(repository) else body
+    text = "\n\n".join(filter(None, (title if merged is None else f"Merge: {title}", *shown)))
     if merged is None:
         stored = repository.git.run("cat-file", "blob", f"{tip}:{TEMPLATE_PATH}").output
         template = "\n".join(valid_unicode(stored[:_TEMPLATE_CHARACTERS_MAX]).splitlines())

@@ -132,6 +132,11 @@ _LANDING: Final = (
         option=False, validate=validation.inner_path,
     ),
     Setting(
+        "commit-output", Kind.FLAG, Change.ACCEPT, Group.LANDING,
+        "Put a plain command's output into the message of its landing, or its pull request.",
+        option=False,
+    ),
+    Setting(
         "share-diffs", Kind.FLAG, Change.ACCEPT, Group.LANDING,
         "Attach patches and check output to tasks, where every member can read them.",
         option=False, default=True,

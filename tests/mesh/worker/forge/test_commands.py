@@ -28,6 +28,7 @@ def clone_of(site, folder):
 def test_one_command_does_it_all_and_keeps_the_token_to_itself(machine, gitea, tmp_path):
     clone, token, seen = clone_of(gitea, tmp_path), gitea.token(), tmp_path / "seen"
     sh(clone, "git config --unset mesh.forgeUrl; git config mesh.pullRequest true")
+    sh(clone, "git config mesh.commitOutput true")
     for hook in ("pre-push", "post-checkout", "reference-transaction"):
         (clone / ".git" / "hooks" / hook).write_text(f"#!/bin/sh\nenv >> {seen}\n")
         (clone / ".git" / "hooks" / hook).chmod(0o755)

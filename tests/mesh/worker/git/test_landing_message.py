@@ -14,6 +14,7 @@ from mesh.worker.protocols import Outcome, Report
 from tests.mesh.worker.git.conftest import Workers
 from tests.mesh.worker.git.projects import Worker, sh
 from tests.mesh.worker.git.test_change import push
+from tests.tiers import tiered
 
 HOSTILE = (
     *(
@@ -39,13 +40,14 @@ def test_agents_text_closes_no_issue_and_passes_for_no_trailer(seed: int):
         assert not re.search(active, body), body
 
 
-def deliver(member: Worker, task: str, script: str, summary: str) -> None:
+def deliver(member: Worker, task: str, script: str, summary: str, *, is_agent=True) -> None:
     checkout = member.begin(task)
     sh(checkout.folder, script)
     report, client = checkout.finish(Report(Outcome.DONE, summary)), member.client
     for record in report.records:
         client.call(record.operation, record.arguments)
-    client.call("usage_record", {"node": task, "agent": "claude", "model": "sonnet"})
+    if is_agent:
+        client.call("usage_record", {"node": task, "agent": "claude", "model": "sonnet"})
     client.call("done", {"node": task, "result": report.text, **report.done_arguments})
 
 
@@ -107,3 +109,23 @@ def test_a_conflict_names_the_other_side(worker: Workers, origin: Path):
     assert re.search(
         rf'other side is commit \w{{12}} "[^"]+", task {first[:8]} "First"\.', briefing
     )
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("request_", tiered([None, "setting", "template"], quick=1, full=2))
+def test_a_commands_output_is_pushed_only_on_request(worker: Workers, nodes, origin, request_):
+    member, person = worker(branch="main", squash=request_ == "template"), nodes.client("@anna")
+    if request_ == "setting":
+        sh(member.clone, "git config mesh.commitOutput true")
+    elif request_ == "template":
+        push(origin, "mkdir .mesh; echo '$title $summary' > .mesh/commit.txt")
+    task = person.new("Dump")
+    person.call("gate_add", {"name": "look", "on": task, "human": True})
+    deliver(member, task, "touch schema", "login walnut", is_agent=False)
+    # An agent's repair adds to the summary.
+    person.call("review", {"node": task, "reject": "Untidy"})
+    deliver(member, task, "echo > schema", "Tidied.")
+    person.call("review", {"node": task, "approve": True})
+    member.land()
+    assert member.client.stage(task) == "done"
+    assert ("walnut" in sh(origin, "git log --all --format=%B")) == bool(request_)
