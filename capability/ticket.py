@@ -31,7 +31,15 @@ from capability.bodies import (
 from capability.entry import KIND_GENESIS, KIND_GRANT, Entry, decode_entry, verify_entry
 from capability.errors import FormError, SignatureRefused, TicketError
 from capability.form import Value, array, binary, fixed, record, text, unsigned
-from capability.ids import DOMAIN_JOIN, DOMAIN_TICKET, ID_BYTES, ZERO_ID, NodeKey, digest
+from capability.ids import (
+    DOMAIN_JOIN,
+    DOMAIN_REUSABLE,
+    DOMAIN_TICKET,
+    ID_BYTES,
+    ZERO_ID,
+    NodeKey,
+    digest,
+)
 from capability.keys import PUBLIC_BYTES, SEED_BYTES, SeedSigner, Signer, Verify, verify
 from capability.limits import (
     HOST_BYTES_MAX,
@@ -51,12 +59,15 @@ __all__ = [
     "TicketFacts",
     "decode_ticket",
     "join_proof",
+    "reusable_audience",
     "verify_join_proof",
     "verify_ticket",
 ]
 
 TICKET_PREFIX: Final = "wnjoin"
 _VERSION: Final = 1
+#: A reusable ticket has the same fields. Its own version makes older programs ask for an upgrade.
+_VERSION_REUSABLE: Final = 2
 _CHECK_BYTES: Final = 4
 _HANDSHAKE_HASH_BYTES: Final = 32
 _TEXT_MAX: Final = len(TICKET_PREFIX) + (8 * (TICKET_BYTES_MAX + _CHECK_BYTES) + 4) // 5
@@ -82,11 +93,12 @@ class Ticket:
     addresses: tuple[tuple[str, int], ...]
     name: str
     chain: tuple[bytes, ...] = field(repr=False)
+    is_reusable: bool = False
 
     def encode(self) -> str:
         """Return the ticket as pasteable text. Raises TicketError if a field is too large."""
         value = (
-            _VERSION,
+            _VERSION_REUSABLE if self.is_reusable else _VERSION,
             self.mesh,
             self.inviter,
             self.grant,
@@ -111,6 +123,11 @@ class Ticket:
         return SeedSigner(self.seed)
 
 
+def reusable_audience(key: NodeKey) -> NodeKey:
+    """Return the audience of a reusable ticket's grant: a hash, so nobody can sign under it."""
+    return NodeKey(digest(DOMAIN_REUSABLE, key))
+
+
 def decode_ticket(words: str) -> Ticket:
     """
     Decode a ticket's text without verifying it, ignoring whitespace and case.
@@ -125,10 +142,10 @@ def decode_ticket(words: str) -> Ticket:
         raise TicketError(f"the ticket's contents are invalid; {_ASK_FOR_NEW}") from None
     if not isinstance(value, tuple) or not value or type(value[0]) is not int:
         raise TicketError(f"the ticket's contents are invalid; {_ASK_FOR_NEW}")
-    if value[0] != _VERSION:
+    if value[0] not in {_VERSION, _VERSION_REUSABLE}:
         raise TicketError(
-            f"the ticket has version {value[0]}, but this program reads version {_VERSION}; "
-            "upgrade the older of the two programs"
+            f"the ticket has version {value[0]}, but this program reads version {_VERSION} "
+            f"or {_VERSION_REUSABLE}; upgrade the older of the two programs"
         )
     return _ticket(value)
 
@@ -181,7 +198,7 @@ def _ticket(value: tuple[Value, ...]) -> Ticket:
 
 
 def _fields(value: tuple[Value, ...]) -> Ticket:
-    _, mesh, inviter, grant, seed, exp_ms, addresses, name, chain = record(value, 9, "ticket")
+    form, mesh, inviter, grant, seed, exp_ms, addresses, name, chain = record(value, 9, "ticket")
     pairs = [
         record(pair, 2, "address")
         for pair in array(addresses, "addresses", most=TICKET_ADDRESSES_MAX)
@@ -201,6 +218,7 @@ def _fields(value: tuple[Value, ...]) -> Ticket:
             binary(entry, "chain", most=TICKET_BYTES_MAX)
             for entry in array(chain, "chain", least=2, most=TICKET_CHAIN_MAX)
         ),
+        is_reusable=form == _VERSION_REUSABLE,
     )
 
 
@@ -298,7 +316,9 @@ def _check_links(
         raise TicketError(
             f"the ticket's chain of grants does not end at its inviter's grant; {_ASK_FOR_NEW}"
         )
-    if grants[-1].akind != JOIN or grants[-1].audience != ticket.signer().public:
+    key = ticket.signer().public
+    audience = reusable_audience(key) if ticket.is_reusable else key
+    if grants[-1].akind != JOIN or grants[-1].audience != audience:
         raise TicketError(f"the ticket's grant does not match its key; {_ASK_FOR_NEW}")
 
 

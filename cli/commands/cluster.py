@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from cli.app import App
-from cli.output import cluster, reach
+from cli.output import access, cluster, reach
 from cli.output.cluster import upgrade as shown
 from cli.output.render import peer_name
 from cli.parsing.from_spec import handwritten
@@ -24,7 +24,12 @@ def invite(app: App, operation: Operation, args: dict[str, Any]) -> int:
     data = app.call(operation.name, args, is_write=True)
     app.done(data, "\n".join(data["tickets"]))
     if not app.is_json:
-        app.note(f"{TICKET_NOTE} {data['expires_at']}, for one machine: mesh join TICKET")
+        count = "any number of machines" if "id" in data else "one machine"
+        app.note(f"{TICKET_NOTE} {data['expires_at']}, for {count}: mesh join TICKET")
+        if "id" in data:
+            others = access.member_names(data["admitters"]) or "no other member yet"
+            app.note(f"while this node is off, they are admitted by {others}")
+            app.note(f"to stop new joins: mesh revoke {data['id'][:8]}")
         if not args.get("no_address"):
             for warning in reach.ticket_warnings(app.call("status")):
                 app.note(warning)

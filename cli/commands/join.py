@@ -159,6 +159,7 @@ def _join(
     from mesh.node.clock import wall_ms  # noqa: PLC0415 - as above
     from mesh.node.setup import prepare_join  # noqa: PLC0415 - as above
 
+    ticket = _exchanged(app, ticket, options, timeout_s)
     home = app.home
     home_existed = home.exists
     existing = _existing_files(home.path)
@@ -177,6 +178,38 @@ def _join(
         if not home_existed and (isinstance(error, Denied) or error.code in _BIND_ERRORS):
             delete_node_files(home, existing)
         raise
+
+
+def _exchanged(app: App, ticket: str, options: Options, timeout_s: float) -> str:
+    """Return *ticket*, or if it is reusable, the ordinary one that a member gives for it."""
+    from mesh.node.setup import read_ticket  # noqa: PLC0415 - slow to import
+
+    if not read_ticket(ticket)[0].is_reusable:
+        return ticket
+    import trio  # noqa: PLC0415 - as above
+
+    from mesh.node.ticket_exchange import ticket_for  # noqa: PLC0415 - as above
+    from mesh.transport.routes import open_routes  # noqa: PLC0415 - as above
+
+    async def exchange() -> str | MeshError:
+        async with open_routes(options.relays, options.peers, options.dial_command) as routes:
+            try:
+                return await ticket_for(
+                    app.home.path,
+                    ticket,
+                    peers=options.peers,
+                    mdns=options.mdns,
+                    listen=options.listen,
+                    routes=routes,
+                    timeout_s=timeout_s,
+                )
+            except MeshError as error:
+                return error  # Raised here, it would be wrapped in a group.
+
+    app.progress("asking a member to admit this machine")
+    if isinstance(result := trio.run(exchange), MeshError):
+        raise result
+    return result
 
 
 def _join_in_foreground(app: App, options: Options, timeout_s: float) -> None:
@@ -258,7 +291,7 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
     began_s = time.monotonic() if began_s is None else began_s
     while True:
         status = app.call("status")
-        if any(peer["in_sync"] for peer in status["peers"]):
+        if status["member"] and any(peer["in_sync"] for peer in status["peers"]):
             keys = ("mesh_id", "node_id", "entries", "worknodes", "state_hash")
             return {key: status[key] for key in keys}
         waited_s = time.monotonic() - began_s

@@ -10,8 +10,9 @@ from cli.output.reporting import provenance
 from cli.output.tree import author
 from mesh.core.sessions import label
 
-#: The width of the audit table's action column.
+_MEMBERS_MAX: Final = 20
 _TASKS_MAX: Final = 30
+#: The width of the audit table's action column.
 _ACTION_CHARACTERS: Final = 48
 
 
@@ -56,12 +57,10 @@ def revoke_preview(data: dict[str, Any]) -> str:
     elif data["since"]:
         lines[0] = f"{one_line(data['name'])}: its writes since {data['since']} "
         lines[0] += "and its future writes will be rejected"
-    others = [peer_name({**member, "address": ""}) for member in data["out"]]
-    others = [name for name in others if name != data["name"]]
-    if others:
-        lines.append(f"  also revoked, because it admitted them: {', '.join(others)}")
+    if others := [member for member in data["out"] if member["node_id"] != data["node_id"]]:
+        lines.append(f"  also revoked, because it admitted them: {member_names(others)}")
     if data["entries"]:
-        authors = ", ".join(peer_name({**member, "address": ""}) for member in data["authors"])
+        authors = member_names(data["authors"])
         entries = count(data["entries"], "entry", "entries")
         lines += [f"  will become invalid: {entries} by {authors}, on", *_worknodes(data)]
     else:
@@ -77,6 +76,12 @@ def revoke_preview(data: dict[str, Any]) -> str:
         names = ", ".join(peer_name({**member, "address": ""}) for member in data["outdated"])
         lines.append(f"  too old to apply revocations: {names}; upgrade them")
     return "\n".join(lines)
+
+
+def member_names(members: list[dict[str, Any]]) -> str:
+    names = ", ".join(peer_name({**member, "address": ""}) for member in members[:_MEMBERS_MAX])
+    more = len(members) - _MEMBERS_MAX
+    return f"{names} and {more} more" if more > 0 else names
 
 
 def _worknodes(data: dict[str, Any]) -> list[str]:
@@ -100,7 +105,7 @@ def adopt(data: dict[str, Any]) -> str:
 
 def recover_preview(data: dict[str, Any]) -> str:
     """Render the preview of `mesh recover`, which gives a node control of the whole mesh."""
-    names = ", ".join(peer_name({**member, "address": ""}) for member in data["out"])
+    names = member_names(data["out"])
     lines = [
         f"{one_line(data['name'])} takes over {one_line(data['mesh'])} with every permission",
         f"  revoked, with all future writes: {names or 'nobody'}",
@@ -130,6 +135,12 @@ def revoke(data: dict[str, Any]) -> str:
             f", and paused its {listed}" if data["paused"] else f"; workers still take its {listed}"
         )
         text += "" if data["paused"] else " until you run `mesh pause TASK`"
+    if unreached := data.get("unreached"):
+        text += (
+            f"\n  not reached: {member_names(unreached)}\n  until they learn of this, they can "
+            "admit machines with the reusable ticket"
+        )
+        text += "" if data["what"] == "ticket" else ", and those machines can write"
     return text
 
 

@@ -34,6 +34,8 @@ _NAME_CHARACTERS: Final = 24
 _DIALS_MAX: Final = 2
 #: Categories shown in the disk usage.
 _PARTS_MAX: Final = 3
+#: Reusable tickets shown.
+_TICKETS_MAX: Final = 3
 #: Recent revocations shown, and the length of a timestamp cut to the minute.
 _REVOCATIONS_MAX: Final = 2
 _MINUTE_CHARACTERS: Final = 16
@@ -81,6 +83,15 @@ def _cut(lines: list[str], columns: int) -> str:
     return "\n".join(line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines)
 
 
+def _tickets(tickets: list[dict[str, Any]]) -> Iterator[str]:
+    for ticket in tickets[-_TICKETS_MAX:]:
+        terms = one_line(f"{ticket['role']} on {', '.join(ticket['under'])}")
+        uses = count(ticket["admitted"], "use", "uses")
+        yield f"ticket   {ticket['id'][:8]}  {uses}, until {ticket['expires_at']}: {terms}"
+    if len(tickets) > _TICKETS_MAX:
+        yield f"         and {len(tickets) - _TICKETS_MAX} more: mesh status --json"
+
+
 def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
     running = f"up at {', '.join(data['listen'] or [])}" if data["running"] else "not running"
     yield f"node     {or_dash(data['name'])} ({data['node_id'][:8]})  {running}"
@@ -102,6 +113,7 @@ def _summary(data: dict[str, Any], columns: int) -> Iterator[str]:
         yield from _wrap("outdated ", f"to see claims and revocations, upgrade {names}", columns, 1)
     if requests := data.get("requests"):
         yield from _wrap("request  ", _join_requests(requests), columns, _REMEDY_LINES_MAX)
+    yield from _tickets(data.get("tickets") or [])
     # A revoked node reports its own revocation as a problem instead.
     revoked = [] if data.get("revoked") else list(data.get("revocations") or ())[:_REVOCATIONS_MAX]
     if revoked:

@@ -36,12 +36,11 @@ def services(
     *housekeeping* keeps copies of attached files and deletes expired files and logs. Without
     *eager_index*, the index is maintained only once a query has created it.
     """
-    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - after start-up
+    from mesh.features.access import reusable_tickets  # noqa: PLC0415 - after start-up
+    from mesh.features.automation.expiry import watch_expiry  # noqa: PLC0415 - as above
     from mesh.features.automation.runner import run_controllers  # noqa: PLC0415 - as above
-    from mesh.features.backup.schedule import back_up_hourly  # noqa: PLC0415 - as above
-    from mesh.features.backup.snapshots import save_periodically  # noqa: PLC0415 - as above
-    from mesh.features.files.log_publisher import publish_logs  # noqa: PLC0415 - as above
-    from mesh.features.files.replication import replicate  # noqa: PLC0415 - as above
+    from mesh.features.backup import schedule, snapshots  # noqa: PLC0415 - as above
+    from mesh.features.files import log_publisher, replication  # noqa: PLC0415 - as above
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
     from mesh.features.landing import late_records, presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
@@ -58,16 +57,17 @@ def services(
         "sessions": partial(claim_reaper.run_reaper, node),
         "landers": partial(presence.watch_landers, node),
         "late records": partial(late_records.watch_late_records, node),
-        "state": partial(save_periodically, node),
+        "state": partial(snapshots.save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
-        "logs": partial(publish_logs, node),
+        "logs": partial(log_publisher.publish_logs, node),
         "triggers": partial(run_controllers, node),
         "helpers": partial(delegation.serve, node),
+        "inviters": partial(reusable_tickets.watch_inviters, node),
         "expiry": partial(watch_expiry, node),
     }
     if housekeeping:
         found["files"] = partial(
-            replicate, node, lambda: setting("files_quota_mb", FILES_QUOTA_MB) << 20
+            replication.replicate, node, lambda: setting("files_quota_mb", FILES_QUOTA_MB) << 20
         )
         found["old logs"] = partial(claim_reaper.prune_local_files, node)
     if programs:
@@ -77,7 +77,7 @@ def services(
         found["alerts"] = partial(run_monitor, node, settings, backup_folder)
     if backup_folder:
         secret = partial(setting, "backup_passphrase_file")
-        found["back-ups"] = partial(back_up_hourly, node, Path(backup_folder), secret)
+        found["back-ups"] = partial(schedule.back_up_hourly, node, Path(backup_folder), secret)
     return found
 
 

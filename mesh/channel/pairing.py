@@ -12,6 +12,11 @@ attempt, and each failed attempt shows a user a wrong code.
     member   → [4, ticket]               after its user has confirmed
     newcomer → [5]                       after its user has confirmed too
 
+The bearer of a reusable ticket needs no code, since the handshake has proved that it has the key:
+
+    newcomer → [6, id of the ticket's grant b32]
+    member   → [7, outcome, an ordinary ticket or the reason]
+
 Source: Serge Vaudenay, "Secure Communications over Insecure Channels Based on Short Authenticated
     Strings", CRYPTO 2005, section 4.
 Differs: the handshake hash is authenticated instead of a message.
@@ -22,6 +27,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 from collections.abc import Sequence
+from enum import IntEnum
 from typing import Final
 
 from crdt.codec import decode, encode
@@ -43,13 +49,27 @@ ANSWER: Final = 2
 REVEAL: Final = 3
 TICKET: Final = 4
 WELCOME: Final = 5
+EXCHANGE: Final = 6
+EXCHANGED: Final = 7
 _FIELD_TYPES: Final[dict[int, tuple[type, ...]]] = {
     OFFER: (bytes, str, str),
     ANSWER: (bytes,),
     REVEAL: (bytes,),
     TICKET: (str,),
     WELCOME: (),
+    EXCHANGE: (bytes,),
+    EXCHANGED: (int, str),
 }
+
+
+class Exchanged(IntEnum):
+    """A member's answer to a reusable ticket."""
+
+    TICKET = 0
+    #: The ticket is invalid.
+    REFUSED = 1
+    #: Another member, or this one later, may admit the bearer.
+    UNABLE = 2
 
 
 def commitment(handshake_hash: bytes, nonce: bytes) -> bytes:

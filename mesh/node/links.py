@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -109,6 +109,8 @@ class Links:
     #: while it runs. None means those from startup.
     listening: Callable[[str], tuple[Address, ...] | None] = lambda _: None
     routes: Routes = TCP_ONLY
+    #: Is offered each authenticated caller first, and returns whether it has served that caller.
+    divert: Callable[[trio.abc.Stream, Channel, Authenticated], Awaitable[bool]] | None = None
     #: Set when a connection opens through a tunnel.
     tunnel_opened: trio.Event = field(factory=trio.Event)
     _numbers: Iterator[int] = field(factory=lambda: itertools.count(1))
@@ -253,7 +255,7 @@ class Links:
                 self._connecting.discard(scope)
                 if ready is None:
                     await trio.aclose_forcefully(stream)
-        if ready is not None:
+        if ready is not None and not (self.divert and await self.divert(stream, channel, ready)):
             await self._serve(stream, channel, ready, route, outbound=False, address=address)
 
     async def _dial(self, address: Address, node: NodeKey | None) -> None:

@@ -42,6 +42,7 @@ from mesh.core.writes import Write
 from mesh.gossip.messages import Hello
 from mesh.gossip.targets import PeerView
 from mesh.node.clock import system_now
+from mesh.node.invitations import Admitter
 from mesh.node.pairing import PairingOffer
 from mesh.node.parts import Options, Parts, assemble, open_log
 from mesh.node.requests import REQUEST_S_MAX
@@ -400,6 +401,7 @@ async def open_node(
         stack.callback(parts.close)
         node = Node(parts, commits=store.commits)
         stack.callback(node.services.close)
+        parts.links.divert = Admitter(node).serve
         async with trio.open_nursery() as nursery:
             await nursery.start(parts.run, listeners)
             try:

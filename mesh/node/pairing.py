@@ -23,7 +23,7 @@ from mesh.channel import Channel, ChannelError, Closed, HandshakeFailed, Message
 from mesh.channel import pairing as p
 from mesh.core.errors import Denied, Unavailable
 from mesh.core.inputs import Address
-from mesh.node.handshake import ChannelKeys, run_handshake
+from mesh.node.handshake import Authenticated, ChannelKeys, run_handshake
 from mesh.transport import tcp
 
 #: The timeout of each automatic message.
@@ -33,7 +33,7 @@ CONFIRM_S_MAX: Final = 600.0
 #: Unconfirmed codes after which the joining side gives up; each one allows an attacker a guess.
 ATTEMPTS_MAX: Final = 3
 _READ_BYTES: Final = 16 * 1024
-_CHANNEL_ERRORS: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceError)
+CHANNEL_ERRORS: Final = (ChannelError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 @define(eq=False)
@@ -50,7 +50,11 @@ class PairingChannel:
         """Open an encrypted connection for pairing, with throwaway keys that hide identity."""
         keys = ChannelKeys.create(SeedSigner(os.urandom(32)), p.PAIRING_ID)
         channel = keys.channel(outbound=outbound)
-        done = await run_handshake(stream, channel, keys, expected=None)
+        return cls.over(stream, channel, await run_handshake(stream, channel, keys, expected=None))
+
+    @classmethod
+    def over(cls, stream: trio.abc.Stream, channel: Channel, done: Authenticated) -> PairingChannel:
+        """Continue on a connection whose handshake is complete."""
         connection = cls(stream, channel, done.handshake_hash)
         connection._received.extend(
             event.data for event in done.early if isinstance(event, Message)
@@ -118,7 +122,7 @@ class PairingOffer:
             (other,) = await connection.receive(p.ANSWER)
             assert isinstance(other, bytes)
             await connection.send(p.REVEAL, nonce)
-        except (*_CHANNEL_ERRORS, tcp.DialError) as error:
+        except (*CHANNEL_ERRORS, tcp.DialError) as error:
             if stream is not None:
                 await trio.aclose_forcefully(stream)
             raise Unavailable(
@@ -132,7 +136,7 @@ class PairingOffer:
         try:
             await self._connection.send(p.TICKET, ticket)
             await self._connection.receive(p.WELCOME, within_s=CONFIRM_S_MAX)
-        except _CHANNEL_ERRORS as error:
+        except CHANNEL_ERRORS as error:
             raise Unavailable(
                 f"the machine {self.name} was sent a ticket, but did not join: {error}",
                 hint="revoke the ticket with `mesh revoke TICKET`, then try again",
@@ -177,7 +181,7 @@ class PairingListener:
                 return
             async with limiter:
                 # A peer that disconnects may try again; any guess has already been counted.
-                with suppress(*_CHANNEL_ERRORS):
+                with suppress(*CHANNEL_ERRORS):
                     self._ticket = await self._answer(stream)
                 await trio.aclose_forcefully(stream)
             if self._ticket or self.attempts >= ATTEMPTS_MAX:

@@ -103,7 +103,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
 
     This creates the node's key and its signed membership grant. A second call with the same ticket
     updates only the peer addresses. A mesh that was created in this home but never used is
-    replaced.
+    replaced. A reusable ticket must go through `ticket_exchange.ticket_for` first.
 
     Raises:
         UsageError: The ticket is mistyped or inconsistent.
@@ -126,7 +126,7 @@ def prepare_join(home_path: Path, ticket_text: str, name: str, wall_ms: int) -> 
             refuse_expired(facts, wall_ms)
             grant = member_grant(ticket, facts, signer.public, name, wall_ms)
             records += member_records(ticket, facts, grant, store.last_n() + 1, name=name)
-        elif store.meta(META_JOIN_SEED) not in (None, ticket.seed):
+        elif not ticket.is_reusable and store.meta(META_JOIN_SEED) not in (None, ticket.seed):
             raise OtherTicket(
                 f"{home.path} is already joining this mesh with another ticket",
                 hint="start it (`mesh up`) to use that ticket, or join from another --home",
@@ -165,6 +165,15 @@ def _remove_empty_mesh(home: Home, ticket: Ticket, facts: TicketFacts, wall_ms: 
     for path in (home.log_path, *companions, database):
         path.unlink(missing_ok=True)
     return name
+
+
+def mesh_in(home_path: Path) -> bytes | None:
+    """Return the id of a home's mesh, if any. Raises Conflict if its node is running."""
+    home = Home(home_path)
+    if not (home.exists and home.database_path.exists()):
+        return None
+    with home.lock(), SqliteStore(home.database_path) as store:
+        return store.meta(META_MESH)
 
 
 def read_ticket(text: str) -> tuple[Ticket, TicketFacts]:

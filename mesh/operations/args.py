@@ -549,6 +549,7 @@ class InviteArgs(TypedDict):
     uses: int
     no_address: bool
     ephemeral: bool
+    reusable: bool
 
 
 class IssueTaskArgs(TypedDict):

@@ -7,7 +7,7 @@ Neither loses any right. Both marks use existing formats, so older nodes store a
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from capability.bodies import JOIN
 from capability.ids import NodeKey
@@ -16,25 +16,41 @@ from capability.ops import NS_CONFIG
 from crdt.cells import SET, DotCell
 from crdt.hlc import milliseconds
 from mesh.core.writes import AddToSet, Write
-from mesh.replica.replica import Replica
 from mesh.worknode.node_profile import has_left
 
+if TYPE_CHECKING:
+    from mesh.replica.replica import Replica
+    from mesh.replica.state.entry_store import EntryStore
+
 #: Ends the label of an ephemeral machine's ticket, which the inviter signs.
-_EPHEMERAL: Final = " (ephemeral)"
+EPHEMERAL: Final = " (ephemeral)"
 #: The root's set of node keys; its namespace requires ADMIN.
 _FORGOTTEN: Final = (NS_CONFIG, "_forgotten")
 
 
 def ephemeral_label(role: str) -> str:
     """Return the label that marks a ticket as being for a short-lived machine."""
-    return role.encode()[: LABEL_BYTES_MAX - len(_EPHEMERAL)].decode(errors="ignore") + _EPHEMERAL
+    return role.encode()[: LABEL_BYTES_MAX - len(EPHEMERAL)].decode(errors="ignore") + EPHEMERAL
 
 
 def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
     """Whether the member joined with an ephemeral ticket."""
-    tickets = (authority.parent for _, authority in replica.entry_store.ledger.grants_to(member))
+    return _is_ephemeral(replica.entry_store, member)
+
+
+def lasting_members(entry_store: EntryStore) -> list[NodeKey]:
+    """Return the members that are worth waiting for: they are not ephemeral, and have not left."""
+    return [
+        key
+        for key in entry_store.ledger.members()
+        if not _is_ephemeral(entry_store, key) and not has_left(entry_store.store, key)
+    ]
+
+
+def _is_ephemeral(entry_store: EntryStore, member: NodeKey) -> bool:
+    tickets = (authority.parent for _, authority in entry_store.ledger.grants_to(member))
     return any(
-        ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(_EPHEMERAL)
+        ticket and ticket.akind == JOIN and ticket.grant and ticket.grant.label.endswith(EPHEMERAL)
         for ticket in tickets
     )
 

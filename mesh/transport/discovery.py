@@ -80,6 +80,8 @@ class Announcement:
     addresses: tuple[Address, ...]
     #: Shown to newcomers so that they can choose a mesh.
     mesh_name: str = ""
+    #: False for a machine that only looks for members.
+    is_published: bool = True
 
     @property
     def name(self) -> str:
@@ -102,7 +104,7 @@ class Announcement:
         from zeroconf import ServiceInfo  # noqa: PLC0415 - 85 ms that a node without mDNS saves
 
         usable = [(host, port) for host, port in self.addresses if host in interfaces]
-        if not usable:
+        if not usable or not self.is_published:
             return None
         # One record has one port; a node that listens on several announces the first.
         port = usable[0][1]

@@ -198,7 +198,7 @@ def test_the_unused_bits_of_the_last_letter_are_checked() -> None:
         ("wnjoina", "truncated or has an extra letter"),
         ("wnjoin" + "a" * 30_000, "too long: 30006 characters"),
         ("wnjoin" + " " * 100_000, "too long"),
-        (text_of((2, "whatever")), "has version 2, but this program reads version 1"),
+        (text_of((3, "whatever")), "has version 3, but this program reads version 1"),
         (text_of((1, "whatever")), "contents are invalid"),
         (text_of("whatever"), "contents are invalid"),
         (text_of(((((1,),),),)), "contents are invalid"),

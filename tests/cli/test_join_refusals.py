@@ -22,7 +22,7 @@ class ScriptedApp(App):
         self._found = list(found)
 
     def call(self, *_: Any, **__: Any) -> Any:
-        return self._found.pop(0) if len(self._found) > 1 else self._found[0]
+        return {"member": True} | (self._found.pop(0) if len(self._found) > 1 else self._found[0])
 
 
 def peer(state: str, *, in_sync: bool | None = None) -> dict[str, Any]:
@@ -39,3 +39,10 @@ def test_refusal_is_reported_at_once_when_no_other_member_is_being_dialled() -> 
     refused = {**KEYS, "peers": [peer("waiting")], "dials": [peer("waiting")], "goodbyes": REFUSED}
     with pytest.raises(Denied, match="has expired"):
         wait_for_copy(ScriptedApp(refused), 30.0)
+
+
+def test_being_in_sync_without_a_grant_is_no_success() -> None:
+    void = {**KEYS, "member": False, "peers": [peer("connected", in_sync=True)]}
+    refused = {**void, "peers": [peer("waiting")], "goodbyes": REFUSED}
+    with pytest.raises(Denied):
+        wait_for_copy(ScriptedApp(void, refused), 30.0)

@@ -14,11 +14,13 @@ from capability.ids import NodeKey, WorknodeId
 from capability.verifier import data_of
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.inputs import Adopt, Revoke
-from mesh.features.agents.principals import Target, issuer_names, node_of, target_of
+from mesh.features.access.reusable_tickets import other_admitters, revocable_uses, unreached
+from mesh.features.agents.principals import Target, issuer_names, member_refs, node_of, target_of
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.replica.authority.adopt import adoptable_entries, may_adopt
+from mesh.replica.authority.reusable import reusable_tickets
 from mesh.replica.authority.revoke import RevocationPlan, plan_revocation, revocable
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
@@ -75,6 +77,8 @@ class RevokeResult(Impact):
     out: list[MemberRef]
     remains: str | None
     outdated: list[MemberRef]
+    #: The members that may admit with an affected reusable ticket, and have not confirmed this.
+    unreached: list[MemberRef]
     done: bool
     revocations: list[str]
 
@@ -110,6 +114,13 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
             hint=f"ask {issuer_names(context, target.grants)} to revoke it",
         )
     plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in grants]
+    revoked = {grant for plan in plans for grant in plan.grants}
+    tickets = [one for one in reusable_tickets(replica.entry_store.ledger) if one.act.id in revoked]
+    orphaned = [ticket for ticket in tickets if ticket.act.id not in grants]
+    for use in revocable_uses(context.node, orphaned, since_ms or now.wall_ms):
+        if use not in revoked:
+            grants.append(use)
+            plans.append(plan_revocation(replica.entry_store, use, since_ms))
     unrevocable = [
         grant for grant, leaves in revocable_grants.items() if not leaves and scope is None
     ]
@@ -123,6 +134,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "remains": issuer_names(context, unrevocable) if unrevocable else None,
         **await impact_of(context, sorted({n for plan in plans for n in plan.lost})),
         "outdated": _outdated(context),
+        "unreached": [],
         "done": False,
         "revocations": [],
     }
@@ -132,6 +144,8 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         )
         assert isinstance(entry_ids, tuple)
         result |= {"done": True, "revocations": [entry_id.hex() for entry_id in entry_ids]}
+        admitters = other_admitters(context.node, tickets)
+        result["unreached"] = member_refs(context, await unreached(context.node, admitters))
     return result
 
 

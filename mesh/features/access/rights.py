@@ -11,6 +11,7 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.replica.transient import lasting_members
 from mesh.worknode.names import path_of
 from mesh.worknode.text import iso
 
@@ -78,7 +79,7 @@ def expiring_grants(context: Context) -> list[ExpiringGrant]:
     """Return the grants to or from this node that expire within a week, unreplaced."""
     replica, now_ms = context.node.replica, context.node.now().wall_ms
     ledger, expiring = replica.entry_store.ledger, []
-    for member in ledger.members():
+    for member in lasting_members(replica.entry_store):
         grants = list(_grants(ledger, member, now_ms))
         for grant in grants:
             issuer = ledger.links.acts[grant.leaf].header.author

@@ -14,6 +14,7 @@ from capability.ops import NS_CONFIG
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.agents.principals import node_of
+from mesh.node.invitations import delegable
 from mesh.operations.args import GrantArgs, RestrictArgs, RoleArgs, RolesArgs
 from mesh.operations.context import Context
 from mesh.replica.write.grants import LABEL_CHARACTERS
@@ -139,7 +140,7 @@ async def grant(context: Context, args: GrantArgs) -> GrantResult:
         )
     scope = context.subtree(args["on"])
     requested = role_of(replica.store, args["role"]) if args["role"] else None
-    perms = TASK_PERMS if requested is None else requested.perms
+    perms = TASK_PERMS if requested is None else delegable(node, requested.perms, (scope,))
     ttl = args["ttl"] or (TASK_TTL if requested is None else "")
     exp_ms = node.now().wall_ms + 1_000 * parse_duration(ttl) if ttl else NEVER_MS
     grant_id = await node.issue_grant(

@@ -14,11 +14,13 @@ from mesh.core import sessions
 from mesh.core.errors import Conflict, NotFound, Precondition
 from mesh.features.agents.registry import agent_name, folder, session_name
 from mesh.operations.context import Context
+from mesh.replica.authority.reusable import reusable_tickets
 from mesh.replica.authority.revoke import membership_of, session_grants_of
 from mesh.replica.replica import Replica
 from mesh.replica.write.grants import revoked_by
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id
+from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.text import id_text, iso
 
 #: The shortest prefix that is taken for a key or an id.
@@ -46,6 +48,7 @@ def target_of(context: Context, reference: str) -> Target:
     if reference.strip().lower().startswith(TICKET_PREFIX):
         return _ticket(context.node.replica, reference)
     matches = nodes_of(context, reference) or agents_of(context, reference)
+    matches = matches or _reusable_tickets(context.node.replica, reference)
     if not matches:
         raise NotFound(
             f"no member or agent is named {reference!r:.80}",
@@ -100,6 +103,20 @@ def _ticket(replica: Replica, reference: str) -> Target:
             hint="run `mesh sync` to get the latest data from its peers, then try again",
         )
     return Target("ticket", f"the ticket of {iso(milliseconds(act.header.hlc))}", (ticket.grant,))
+
+
+def _reusable_tickets(replica: Replica, reference: str) -> list[Target]:
+    ids = (ticket.act.id for ticket in reusable_tickets(replica.entry_store.ledger))
+    return [
+        Target("ticket", f"the ticket {grant.hex()[:8]}", (grant,))
+        for grant in ids
+        if len(reference) >= _PREFIX_CHARACTERS_MIN and grant.hex().startswith(reference.lower())
+    ]
+
+
+def member_refs(context: Context, keys: Iterable[NodeKey]) -> list[MemberRef]:
+    label = context.labels()
+    return [{"node_id": key.hex(), "name": label(key)} for key in sorted(keys)]
 
 
 def node_of(context: Context, reference: str) -> Target:

@@ -68,6 +68,7 @@ async def approve(context: Context, args: ApproveArgs) -> ApproveResult:
                 uses=1,
                 no_address=False,
                 ephemeral=False,
+                reusable=False,
             ),
         )
         await offered.admit(invitation["ticket"])

@@ -2,41 +2,43 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NotRequired, TypedDict
 
 import trio
 
-from capability import permissions
-from capability.bodies import CAVEAT_CHILD_PERMS, CAVEAT_GRANTS, CAVEAT_ISSUE_BEFORE, JOIN
-from capability.ids import NodeKey, WorknodeId
-from capability.keys import SEED_BYTES, SeedSigner
-from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS, TICKET_ADDRESSES_MAX
-from capability.ticket import Ticket
+from capability.ids import NodeKey
+from capability.ticket import decode_ticket
 from crdt.codec import decode
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
+from mesh.features.access.reusable_tickets import (
+    TicketView,
+    other_admitters,
+    ticket_views,
+    unreached,
+)
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
+from mesh.features.agents.principals import member_refs
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import resolve_writes
+from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
 from mesh.operations.version import VERSION
+from mesh.replica.authority.reusable import Reusable, Terms
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.roles import Role, role_of
+from mesh.worknode.node_profile import MemberRef
+from mesh.worknode.roles import role_of
 from mesh.worknode.text import iso, parse_duration
 
 #: How often `sync --wait` checks whether the digests agree.
 SYNC_POLL_S: Final = 0.05
-#: Maximum length of a delegation chain through the new member. Admitting a member takes two links
-#: and a session takes one, so three generations can invite and open sessions.
-INVITE_DEPTH: Final = CHAIN_DEPTH_MAX
 
 #: Maximum number of orphaned Worknodes listed in the status; `list --astray` shows all.
 _ORPHANS_LISTED_MAX: Final = 3
@@ -61,6 +63,7 @@ class StatusResult(NodeStatus):
     free_bytes: int
     disk: DiskUsage
     expiring: list[ExpiringGrant]
+    tickets: list[TicketView]
 
 
 class SyncResult(TypedDict):
@@ -72,15 +75,18 @@ class SyncResult(TypedDict):
 
 class InviteResult(TypedDict):
     """
-    The result of `mesh invite`: single-use tickets.
+    The result of `mesh invite`.
 
-    `ticket` is the first of `tickets`.
+    `ticket` is the first of `tickets`. A reusable one has an `id`, and `admitters`: the other
+    members that have confirmed its record and may delegate its rights.
     """
 
     ticket: str
     tickets: list[str]
     expires_at: str
     role: str
+    id: NotRequired[str]
+    admitters: NotRequired[list[MemberRef]]
 
 
 class ForgetResult(PeerStatus):
@@ -118,6 +124,7 @@ async def status(context: Context, _: StatusArgs) -> StatusResult:
         "free_bytes": shutil.disk_usage(home).free,
         "disk": await disk(context.node),
         "expiring": expiring_grants(context),
+        "tickets": ticket_views(context),
     }
 
 
@@ -249,77 +256,40 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         )
     exp_ms = node.now().wall_ms + ttl_ms
     role = role_of(replica.store, args["role"])
-    addresses = () if args["no_address"] else _addresses(context)
-    label = ephemeral_label(role.name) if args["ephemeral"] else role.name
-    tickets = [
-        await _ticket(
-            context, under=under, role=role, label=label, exp_ms=exp_ms, addresses=addresses
+    is_reusable = args["reusable"]
+    if is_reusable and args["uses"] != 1:
+        raise UsageError(
+            f"--uses {args['uses']} cannot limit a reusable ticket, which admits any number",
+            hint="omit --uses or --reusable",
         )
+    addresses = () if args["no_address"] else _addresses(context, with_peers=is_reusable)
+    label = ephemeral_label(role.name) if args["ephemeral"] else role.name
+    terms = Terms((under,), role.perms, label, exp_ms)
+    tickets = [
+        await issue_ticket(node, terms, addresses, is_reusable=is_reusable)
         for _ in range(args["uses"])
     ]
-    return {
+    result: InviteResult = {
         "ticket": tickets[0],
         "tickets": tickets,
         "expires_at": iso(exp_ms),
         "role": role.name,
     }
+    grant = decode_ticket(tickets[0]).grant
+    if record := Reusable.of(node.replica.entry_store.ledger.links.acts[grant]):
+        others = other_admitters(node, [record])
+        result["id"] = grant.hex()
+        result["admitters"] = member_refs(context, others - await unreached(node, others))
+    return result
 
 
-async def _ticket(
-    context: Context,
-    *,
-    under: WorknodeId,
-    role: Role,
-    label: str,
-    exp_ms: int,
-    addresses: tuple[Address, ...],
-) -> str:
-    """
-    Create and encode a ticket with which one new node can join with *role*.
-
-    Each ticket has its own temporary key, because two nodes that signed with the same key would
-    fork its log.
-    """
-    node = context.node
-    seed = os.urandom(SEED_BYTES)
-    grant = await node.issue_grant(
-        SeedSigner(seed).public,
-        akind=JOIN,
-        scopes=(under,),
-        # The join key needs DELEGATE to pass the role on, even if the role itself lacks it.
-        perms=role.perms | permissions.DELEGATE,
-        max_depth=INVITE_DEPTH,
-        exp_ms=NEVER_MS,
-        caveats=(
-            (CAVEAT_CHILD_PERMS, role.perms),
-            (CAVEAT_GRANTS, 1),
-            (CAVEAT_ISSUE_BEFORE, exp_ms),
-        ),
-        label=label,
-    )
-    assert isinstance(grant, bytes)
-    # Fetch it again after the wait: the replica is replaced when a commit fails.
-    replica = node.replica
-    ticket = Ticket(
-        mesh=replica.mesh_id,
-        inviter=replica.author,
-        grant=grant,
-        seed=seed,
-        exp_ms=exp_ms,
-        addresses=addresses,
-        name=replica.name,
-        chain=replica.port.chain_of(grant),
-    )
-    return ticket.encode()
-
-
-def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
+def _addresses(context: Context, *, with_peers: bool) -> list[Address]:
     if not context.is_running:
         raise Precondition(
             "the node is not running, so it has no address to put in a ticket",
             hint="start it (`mesh up`), or issue a ticket without addresses: --no-address",
         )
-    advertised = context.node.advertised
+    advertised = member_addresses(context.node) if with_peers else context.node.advertised
     if not advertised:
         raise Precondition(
             "this node advertises no address to put in a ticket",
@@ -327,8 +297,7 @@ def _addresses(context: Context) -> tuple[tuple[str, int], ...]:
             "with --peer",
         )
     # List addresses that others can reach before loopback addresses.
-    ranked = sorted(advertised, key=lambda address: is_loopback(address[0]))
-    return tuple(ranked[:TICKET_ADDRESSES_MAX])
+    return sorted(advertised, key=lambda address: is_loopback(address[0]))
 
 
 async def down(context: Context, _: DownArgs) -> DownResult:

@@ -25,7 +25,8 @@ _REVOKE: Final = Operation(
             required=True,
             place="AGENT|NODE|TICKET",
             bytes_max=32 * 1024,
-            help="What to revoke: a node's name or id prefix, an agent's name, or a ticket.",
+            help="What to revoke: a node's name or id prefix, an agent's name, a ticket, or "
+            "a reusable ticket's id.",
         ),
         Argument(
             "since",
@@ -56,7 +57,7 @@ _REVOKE: Final = Operation(
     "has already received remain valid unless you use --since; any others are rejected by every "
     "node, whatever their timestamps. Members that a revoked node admitted are revoked too.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
-    "outdated, done, revocations`",
+    "outdated, unreached, done, revocations`",
     needs="REVOKE, or having issued the grant, directly or through other members",
     errors=(
         (2, "there is no terminal and --yes is missing"),

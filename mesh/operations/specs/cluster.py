@@ -55,6 +55,12 @@ _INVITE: Final = Operation(
                 "Invite short-lived machines: their absence raises no alert, and peers forget them."
             ),
         ),
+        Argument(
+            "reusable",
+            "flag",
+            default=False,
+            help="Print one ticket for any number of machines, which cannot invite others.",
+        ),
     ),
     effect="write",
     has_custom_command=True,
@@ -62,7 +68,7 @@ _INVITE: Final = Operation(
     text="Treat a ticket like a password: anyone who has it can use it. It identifies the mesh, "
     "this node and its addresses. Example: run `mesh invite` here, then `mesh join TICKET` on the "
     "other machine.",
-    answer="`ticket, tickets, expires_at, role`",
+    answer="`ticket, tickets, expires_at, role`; with --reusable also `id, admitters`",
     needs="DELEGATE",
     errors=(STOPPED, DENIED),
 )

@@ -43,6 +43,7 @@ from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, Record
 from mesh.core.status_texts import DIVERGED, RECOVERING
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.transient import lasting_members
 from mesh.replica.write.session_grants import SessionGrants
 from mesh.worknode.store import Origin
 
@@ -153,7 +154,7 @@ class Recovery:
     def absent(self) -> list[NodeKey]:
         """Return the members yet to tell this restored node how much of its log they have."""
         own = {self.author, *self.former_keys}
-        members = self.entry_store.ledger.members()
+        members = lasting_members(self.entry_store)
         return [
             member for member in members if member not in own and member not in self.reported_heads
         ]

@@ -46,6 +46,7 @@ from mesh.replica.repair.recovery import (
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter, parsed_operations
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.transient import lasting_members
 from mesh.replica.write.writer import Writer
 from mesh.worknode.store import Origin
 
@@ -119,7 +120,7 @@ class Reissue:
             *self.former_keys,
             *(entry.header.author for entry in self.entries),
         }
-        members = self.entry_store.ledger.members()
+        members = lasting_members(self.entry_store)
         return [member for member in members if member not in own and member not in self.synced]
 
     def is_due(self, equal: Iterable[NodeKey], now: Now) -> bool:

@@ -73,6 +73,11 @@ def member_grant(
     Raises:
         Denied: The ticket's chain does not allow it, so every peer would reject it.
     """
+    if ticket.is_reusable:
+        raise Denied(
+            "the ticket is reusable, and only `mesh join` and `mesh.join()` can exchange it",
+            hint="ask a member for an ordinary ticket: mesh invite",
+        )
     join = facts.grant
     mask = join.caveat(CAVEAT_CHILD_PERMS)
     grant = Grant(
