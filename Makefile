@@ -11,13 +11,14 @@ READY  := $(VENV)/.ready
 PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 
 .DEFAULT_GOAL := help
-.PHONY: help setup generate demo lint quick test test-full test-agents forge-tools sandbox-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
+.PHONY: help setup generate demo lint quick test test-full test-released test-agents forge-tools sandbox-tools slow fuzz breaks seeds coverage mutants bench docs clean distclean
 
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
 	@echo "make quick   lint, and the tests of make test without the journeys"
 	@echo "make test    format, lint, types, each rule's tests and the main journeys"
 	@echo "make test-full  the other journeys and the expensive cases; CI runs both"
+	@echo "make test-released  the last release's tests against this program (TESTS=paths, CHANGED=1)"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
 	@echo "make sandbox-tools  install sandbox-runtime for make test-full and test-agents"
@@ -75,7 +76,7 @@ MINUTES ?= 30
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
 # One process compiles the tests while mypy runs; otherwise every pytest worker would do that.
 # pytest runs last, so that its summary is the last line printed.
-test test-full quick slow: export PYTHONDONTWRITEBYTECODE :=
+test test-full test-released quick slow: export PYTHONDONTWRITEBYTECODE :=
 test: lint
 	@$(BIN)/python -m pytest -n 0 --collect-only --quiet >/dev/null 2>&1 & \
 	  echo $(BIN)/mypy; $(BIN)/mypy; status=$$?; wait; exit $$status
@@ -83,6 +84,10 @@ test: lint
 
 test-full: $(READY)
 	$(PYTEST) --dist worksteal -m 'full and not (slow or bench)'
+
+# TESTS has paths and options for pytest. CHANGED=1 leaves out what the two tiers above run anyway.
+test-released: $(READY)
+	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) -n $(JOBS) --maxprocesses=8 $(TESTS)
 
 lint: $(READY)
 	$(BIN)/ruff format --check .

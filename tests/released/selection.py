@@ -1,0 +1,62 @@
+"""The pytest plugin that chooses among a release's tests for `suite.py`, in whose copy it runs."""
+
+import ast
+import re
+from functools import cache
+from pathlib import Path
+
+INTERFACES = ("tests/cli", "tests/mesh/api")
+
+
+def pytest_addoption(parser):
+    parser.addoption("--changed-in", type=Path, help="Leave out the tests that this tree has too.")
+
+
+def pytest_collection_modifyitems(config, items):
+    old, new = config.rootpath, config.getoption("changed_in")
+    chosen, others = [], []
+    for item in items:
+        is_public = item.nodeid.startswith(INTERFACES) or "machine" in item.fixturenames
+        path, name = item.path.relative_to(old), item.originalname
+        is_due = is_public and (new is None or has_changed(old, new, path, name))
+        (chosen if is_due else others).append(item)
+    config.hook.pytest_deselected(items=others)
+    items[:] = chosen
+
+
+def has_changed(old, new, path, test):
+    """Whether the tree *new* has edited or removed a *test* of *old*, or any of its helpers."""
+    return test in _lost(old, new, path) or any(
+        not name.startswith("test_") for file in _used(old, path) for name in _lost(old, new, file)
+    )
+
+
+@cache
+def _lost(old, new, path):
+    """Return the names of a file's top-level statements that *new* lacks; "" for unnamed ones."""
+    return {name for name, _ in _statements(old / path) - _statements(new / path)}
+
+
+def _statements(path):
+    found = set()
+    for node in ast.parse(path.read_text() if path.exists() else "").body:
+        if isinstance(node, ast.ImportFrom):
+            found |= {("", f"{node.module} {ast.dump(name)}") for name in node.names}
+        else:
+            found.add((getattr(node, "name", ""), ast.dump(node)))
+    # A marker that is added to a whole file can take its tests out of the tiers.
+    return found | {("", any("pytestmark" in text for _, text in found))}
+
+
+@cache
+def _used(root, path):
+    """Return a test file, its conftests, and the modules of `tests` that they name."""
+    found, waiting = set(), [path, *(folder / "conftest.py" for folder in path.parents)]
+    while waiting:
+        if (file := waiting.pop()) not in found and (root / file).is_file():
+            found.add(file)
+            text = (root / file).read_text()
+            for module, names in re.findall(r"\b(tests(?:\.\w+)*)(?: import (.*))?", text):
+                modules = (module, *(f"{module}.{name}" for name in re.findall(r"\w+", names)))
+                waiting += (Path(f"{name.replace('.', '/')}.py") for name in modules)
+    return found

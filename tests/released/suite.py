@@ -1,0 +1,91 @@
+"""
+Run the last release's tests of commands, HTTP and the SDK against the working tree.
+
+    python -m tests.released.suite [--changed] [PATHS AND OPTIONS OF PYTEST]
+
+They run in a copy of the tree whose `tests` folder is the release's, with the edits of
+`accepted.toml`. There, `selection.py` chooses among them.
+"""
+
+import io
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.cli.machine import ROOT
+from tests.released.release import COMMITS, LATEST
+from tests.released.selection import INTERFACES
+
+HERE = Path(__file__).parent
+KINDS = ("wording", "added_key", "correction", "internal")
+#: How a file outside `INTERFACES` that may run commands is recognized without importing it.
+_RUNS_COMMANDS = re.compile(r"\bMachine\b|\b(?:running|founded|machine)\.(?:ok|run|fails)\(")
+
+
+def apply_differences(folder, accepted, changelog):
+    """Edit the tests in *folder*. Raises ValueError for a difference that cannot be accepted."""
+    notes = changelog.partition("### Upgrading")[2].partition("\n#")[0]
+    for kind, entries in tomllib.loads(accepted).items():
+        for entry in entries:
+            if kind not in KINDS or not entry.keys() >= {"why", "file", "old", "new"}:
+                raise ValueError(f"{entry} needs why, file, old, new, and a kind among {KINDS}")
+            if kind == "correction" and not (entry.get("note") and entry["note"] in notes):
+                raise ValueError(f"{entry['why']!r} needs a `note` that is in the upgrade notes")
+            path = folder / entry["file"]
+            if not path.is_file() or entry["old"] not in path.read_text():
+                raise ValueError(f"the release's {entry['file']} lacks {entry['old']!r}")
+            path.write_text(path.read_text().replace(entry["old"], entry["new"]))
+
+
+def _git(*arguments):
+    return subprocess.check_output(["git", "-C", ROOT, *arguments])
+
+
+def _assemble(folder):
+    listed = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests")
+    for name in os.fsdecode(listed).split("\0"):
+        if (ROOT / name).is_file():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy2(ROOT / name, folder / name)
+    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests")
+    with zipfile.ZipFile(io.BytesIO(exported)) as archive:
+        archive.extractall(folder)
+    shutil.copy(HERE / "selection.py", folder / "tests/released")
+    # The tests look there for Gitea and sandbox-runtime.
+    (folder / ".venv").symlink_to(ROOT / ".venv")
+    accepted, changelog = (HERE / "accepted.toml").read_text(), (ROOT / "CHANGELOG.md").read_text()
+    apply_differences(folder, accepted, changelog)
+
+
+def _paths(folder):
+    files = sorted(folder.glob("tests/mesh/**/test_*.py"))
+    names = (str(it.relative_to(folder)) for it in files if _RUNS_COMMANDS.search(it.read_text()))
+    return [*INTERFACES, *(name for name in names if not name.startswith(INTERFACES))]
+
+
+def main(arguments):
+    with tempfile.TemporaryDirectory(prefix="mesh-suite-") as name:
+        folder = Path(name)
+        try:
+            _assemble(folder)
+        except subprocess.CalledProcessError:
+            sys.exit(f"this needs a clone with commit {COMMITS[LATEST][:7]}: git fetch --unshallow")
+        except ValueError as error:
+            sys.exit(f"tests/released/accepted.toml: {error}")
+        command = [sys.executable, "-m", "pytest", "-p", "tests.released.selection"]
+        command += ["--dist=worksteal", "-o", f"testpaths={' '.join(_paths(folder))}"]
+        command += [f"--changed-in={ROOT}" if word == "--changed" else word for word in arguments]
+        code = subprocess.call(command, cwd=folder)
+    return 0 if "--changed" in arguments and code == pytest.ExitCode.NO_TESTS_COLLECTED else code
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,50 @@
+"""`make test-released` accepts only listed differences, and omits only unchanged tests."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.released.selection import has_changed
+from tests.released.suite import apply_differences
+
+CHANGELOG = "### Upgrading\n\n- It counts right.\n\n### Fixed\n\n- A typo.\n"
+ENTRY = '[[correction]]\nwhy = "w"\nfile = "a.py"\nold = "1"\nnew = "2"\nnote = "counts right"'
+TREE = {
+    "tests/test_a.py": "from tests import aid\ndef test_a(): own\ndef test_b(): other",
+    "tests/aid.py": "from tests.deep import x",
+    "tests/deep.py": "x = helper",
+    "tests/conftest.py": "fixture",
+}
+
+
+def test_a_difference_edits_its_test(tmp_path):
+    (tmp_path / "a.py").write_text("assert count == 1")
+    apply_differences(tmp_path, ENTRY, CHANGELOG)
+    assert (tmp_path / "a.py").read_text() == "assert count == 2"
+
+
+@pytest.mark.parametrize(
+    "edit", [("correction", "break"), ("counts right", "A typo"), ('"1"', '"3"'), ("why", "x")]
+)
+def test_an_unexplained_or_outdated_difference_is_refused(tmp_path, edit):
+    (tmp_path / "a.py").write_text("assert count == 1")
+    with pytest.raises(ValueError, match=r"needs|lacks"):
+        apply_differences(tmp_path, ENTRY.replace(*edit), CHANGELOG)
+
+
+@pytest.mark.parametrize(
+    ("edit", "is_changed"),
+    [
+        *(((word, "edited"), True) for word in ("own", "test_a", "helper", "fixture")),
+        (("other", "other\npytestmark = slow"), True),
+        (("other", "edited"), False),
+        (("helper", "helper\ny = added"), False),
+    ],
+)
+def test_a_test_changes_with_its_helpers(tmp_path, edit, is_changed):
+    old, new = tmp_path / "old", tmp_path / "new"
+    for name, text in TREE.items():
+        for root, content in ((old, text), (new, text.replace(*edit))):
+            (root / "tests").mkdir(parents=True, exist_ok=True)
+            (root / name).write_text(content)
+    assert has_changed(old, new, Path("tests/test_a.py"), "test_a") == is_changed
