@@ -4,9 +4,15 @@ The queries whose results are compared between a release and the current code.
 `record.py` runs this file against the release, so it imports nothing from `tests`.
 """
 
+import contextlib
 import json
 
 import mesh
+from mesh.core.errors import NotFound
+from mesh.features.index.service import index_of
+from mesh.node.node import open_node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
 
 WITHOUT_ARGUMENTS = """
     status list tree ready backlog agents board regions roles voters_list levels_list recall
@@ -37,6 +43,10 @@ def _queries(ids):
         yield from _queries_since_0_2(ids)
     if "merged" in ids:
         yield from _queries_since_0_3(ids)
+    if "reverted" in ids:
+        for name in ("relanded", "reverted", "recalled", "overruled", "replanned", "follow_up"):
+            yield "history", {"node": ids[name]}
+            yield "why", {"node": ids[name]}
 
 
 def _queries_since_0_2(ids):
@@ -75,6 +85,20 @@ def read_home(perform, home, ids):
         " ".join([name, *map(str, arguments.values())]): perform(home, name, arguments)
         for name, arguments in _queries(ids)
     }
+    return json.loads(json.dumps(results))
+
+
+async def read_lifecycles(home):
+    """Return what `show` and `diff` say about every task of a stopped home."""
+    results = {}
+    async with open_node(home, listen=(), mdns=False, is_offline=True) as node:
+        context = Context(node, is_running=False)
+        index_of(node)
+        for task in await perform(context, OPERATIONS["list"], {"kind": "task"}):
+            for name in ("show", "diff"):
+                with contextlib.suppress(NotFound):
+                    result = await perform(context, OPERATIONS[name], {"node": task["id"]})
+                    results[f"{name} {task['title']} {task['short']}"] = result
     return json.loads(json.dumps(results))
 
 

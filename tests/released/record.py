@@ -7,7 +7,8 @@ paths, host name and addresses out of the samples:
     unshare -rmnupf --mount-proc sh -c 'mount -t tmpfs none /srv && ip link set lo up &&
         hostname laptop && python -m tests.released.record'
 
-It needs `make forge-tools`. The keys, token and passphrase belong to a throwaway mesh.
+It needs bubblewrap and `make forge-tools`.
+The keys, token and passphrase belong to a throwaway mesh.
 """
 
 import contextlib
@@ -107,6 +108,7 @@ plan phase build
 role worker --model small
 config set programs /bin/sleep
 config set alerts file:/srv/sample/alerts
+config set notify needs-person finished
 spawn --name sleeper --restart always -- /bin/sleep 600
 """
 OVERSIGHT = """
@@ -164,6 +166,43 @@ cancelled = create Cancelled --under {studio}
 cancel {cancelled}
 config set dial_command /bin/false
 """
+#: What people decide about deliveries that are in review.
+DECISIONS = """
+review {rejected} --reject 'Too slow'
+review {queued} --approve
+review {withdrawn} --approve
+cancel {withdrawn}
+review {suspended} --approve
+pause {suspended}
+cancel {restored}
+reopen {restored}
+tell {recalled} 'Use Redis' --now --session @ana
+update {edited} --description 'Use Redis' --session @ana
+"""
+#: An agent for every kind of run. The title of its task says how it behaves.
+TEAM = r"""
+prompt=$(cat); title=$MESH_TASK_TITLE; echo "$title" > "$MESH_TASK_STATE_DIR/notes"
+part=part; case $title in replanned) part=failing;; curious) part=finder;; narrow) part=asker;; esac
+plan='[{"title": "'$part'", "acceptance_criteria": "It works", "files": ["part-*"]}]'
+case $title in
+Check:*refused) echo 'REJECT: It has no test.';;
+Check:*) echo 'APPROVE: It is correct.';;
+unmet|replanned|exhausted|accepted|narrow|unjudged) echo "$plan";;
+met|overruled|outdated|curious)
+    case $prompt in *'MET:'*) echo 'MET: I ran it.';; *) echo "$plan";; esac;;
+failing) exit 1;;
+asker) printf 'QUESTION: It needs a setting.\nFILES: setup.cfg\n';;
+finder) cd /; mesh create follow_up --discovered-from "$MESH_TASK_ID" && echo 'DONE: Found more.';;
+silent) touch silent; echo 'The file exists.';;
+*) echo "$MESH_MODEL" >> "$title-$MESH_TASK_ID"; echo "DONE: Added $title.";;
+esac
+"""
+PROJECT_FILE = """\
+target = "main"
+check = "echo 3 passed"
+[models.custom]
+implement = ["small", "large"]
+"""
 SUBTASKS = (
     {"title": "Read", "acceptance": "It reads", "files": ["src/read.py"], "ref": "read"},
     {"title": "Print", "acceptance": "It prints", "files": ["src/print.py"], "after": ["read"]},
@@ -211,20 +250,22 @@ words = ["work", "--under", "/Garage", "--", "sh", "-c", "echo $GREETING"]
 ServiceFiles(root / "home", "work").save(Definition(str(root), words, {"GREETING": "Hello"}))
 """
 ANSWERS = """
-import json, pathlib, runpy, sys, time
+import json, pathlib, runpy, sys, time, trio
 from mesh.api.offline import perform
 sample = runpy.run_path(sys.argv[1])
 facts = json.loads(pathlib.Path("/srv/sample/facts.json").read_text())
 time.time_ns = lambda: facts["now_ms"] * 1_000_000
 answers = sample["read_home"](perform, pathlib.Path("/srv/sample/home"), facts["ids"])
-print(json.dumps({"home": answers, "tasks": sample["read_task_file"]("/srv/sample/tasks.db")}))
+lifecycles = trio.run(sample["read_lifecycles"], pathlib.Path("/srv/sample/home"))
+tasks = sample["read_task_file"]("/srv/sample/tasks.db")
+print(json.dumps({"home": answers, "lifecycles": lifecycles, "tasks": tasks}))
 """
 
 
 def _run_script(machine, script, ids):
     for line in script.strip().splitlines():
         print(line, flush=True)
-        words = [word.format(**ids) for word in shlex.split(line)]
+        words = [word.format(**ids, subtasks=json.dumps(SUBTASKS)) for word in shlex.split(line)]
         if words[1] == "=":
             ids[words[0]] = machine.ok(*words[2:])["id"]
         else:
@@ -340,15 +381,120 @@ def _open_pull_requests(laptop, ids):
         site.report(site.pulls[pulls["opened"]]["head"]["sha"], "ci/test", "success")
         site.review("reviewer", pulls["returned"], "changes", "Add a test.")
         laptop.ok(*land, cwd=folder)
+        _stack_pull_requests(laptop, ids, folder, site)
         del os.environ["GH_TOKEN"]
     _require_stages(laptop, ids, merged="done", opened="landing", returned="ready")
 
 
+def _stack_pull_requests(laptop, ids, folder, site):
+    """Leave a stack of two pull requests, one that was closed, and one whose task was cancelled."""
+    script = """
+        shelf = create Shelf --kind project --under {library}
+        lower = create lower --under {shelf}
+        upper = create upper --under {shelf} --after {lower}
+        closed = create closed --under {shelf}
+        abandoned = create abandoned --under {shelf}
+    """
+    _run_script(laptop, script, ids)
+    forge = ("--pull-request", "--open-stacks", "--forge-url", site.url, "--under", ids["shelf"])
+    _work(laptop, folder, *forge, "--stack", "--forge-poll", "0.1")
+    pulls = {pull["title"]: number for number, pull in site.pulls.items()}
+    assert site.is_stacked(pulls["upper"])
+    site.edit_issue("reviewer", pulls["closed"], state="closed")
+    laptop.ok("cancel", ids["abandoned"])
+    laptop.ok("land", "main", *forge, cwd=folder)
+
+
+def _create(laptop, ids, project, titles, *options):
+    for title in titles.split():
+        ids[title] = laptop.ok("create", title, "--under", ids[project], *options)["id"]
+
+
+def _decide_on_deliveries(laptop, ids):
+    """Leave landings that were reverted or reopened, and each decision on a delivery."""
+    depot = _repository(laptop, ids, "depot")
+    _create(laptop, ids, "depot", "reverted reverting relanded reopened empty repeated")
+    agent = f"""case $MESH_TASK_TITLE in
+        empty) ;; repeated) mesh create empty --under $MESH_TASK_ID;; *) {AGENT};; esac"""
+    _work(laptop, depot, agent=agent)
+    laptop.ok("reopen", ids["relanded"], "--revert", "--reason", "Wrong")
+    _work(laptop, depot, "--check", "true")
+    laptop.ok("gate", "add", "eyes", "--human", "--on", ids["depot"], "--where", "labels = read")
+    titles = "rejected queued withdrawn suspended restored recalled edited flagged redelivered"
+    _create(laptop, ids, "depot", titles, "--set", "labels=read")
+    _work(laptop, depot, "--check", "true")
+    laptop.ok("review", ids["redelivered"], "--reject", "Too short")
+    _work(laptop, depot, agent="echo more >> redelivered")
+    laptop.ok("tell", ids["flagged"], "Use Redis", "--session", "@ana")
+    laptop.ok("review", ids["flagged"], "--approve")
+    laptop.ok("reopen", ids["reverted"], "--revert", "--reason", "Wrong")
+    laptop.ok("land", "main", "--check", "true", cwd=depot)
+    laptop.ok("reopen", ids["reverting"], "--revert", "--reason", "Wrong")
+    laptop.ok("reopen", ids["reopened"])
+    _run_script(laptop, DECISIONS, ids)
+    _require_stages(laptop, ids, relanded="done", reverted="ready", reverting="waiting")
+    _require_stages(laptop, ids, flagged="done", queued="landing", redelivered="review")
+
+
+def _judge_goals(laptop, ids):
+    """In a clone that is set up, leave reviews by an agent, and goals with each judgement."""
+    lab = _repository(laptop, ids, "lab")
+
+    def push_project_file(text):
+        _git(lab, "pull", "origin", "main")
+        (lab / ".mesh/project.toml").write_text(text)
+        _git(lab, "add", ".")
+        _git(lab, "commit", "-m", "Configure")
+        _git(lab, "push", "origin", "main")
+
+    def work(name, *options):
+        words = ("work", "--until-empty", "--under", ids[name], *options)
+        print(laptop.run(*words, cwd=lab).stdout, flush=True)
+
+    (lab / ".mesh").mkdir(exist_ok=True)
+    push_project_file(PROJECT_FILE)
+    _git(lab, "config", "mesh.allowEnv", "PYTHONPATH")
+    laptop.ok("setup", "--yes", "--agent", "custom", "--", "sh", "-c", TEAM, cwd=lab)
+    _create(laptop, ids, "lab", "desk", "--kind", "project")
+    laptop.ok("gate", "add", "review", "--review", "Check the logic", "--on", ids["desk"])
+    _create(laptop, ids, "desk", "passed refused silent", "--set", "max_retries=1")
+    work("desk")
+    rounds = dict.fromkeys(("met", "unmet", "overruled", "outdated", "replanned", "narrow"), 1)
+    rounds = {"curious": 1, **rounds, "exhausted": 3, "accepted": 3, "unjudged": 0}
+    for name, count in rounds.items():
+        _create(laptop, ids, "lab", f"{name}_team", "--kind", "swarm")
+        options = ("--breakdown", "--judge", "--acceptance", "It works", "--set", "max_retries=0")
+        _create(laptop, ids, f"{name}_team", name, *options)
+        work(f"{name}_team")
+        for _ in range(count):
+            laptop.ok("review", ids[name], "--approve")
+            work(f"{name}_team", *(["--sandbox"] if name == "curious" else []))
+    push_project_file('copy = [".env"]\n' + PROJECT_FILE)
+    work("met_team")
+    script = """
+        review {overruled} --reject 'The cart shows dollars'
+        review {accepted} --approve
+        update {outdated} --description 'In euros too'
+        review {unjudged} --approve
+        dismissed = create dismissed --under {lab} --breakdown
+        claim {dismissed} --session planner
+        done {dismissed} --subtasks {subtasks} --session planner
+        review {dismissed} --reject 'Leave the checkout alone'
+        dropped = create dropped --under {lab} --breakdown
+        claim {dropped} --session planner
+        done {dropped} --subtasks {subtasks} --session planner
+        review {dropped} --approve
+        cancel {dropped}
+    """
+    _run_script(laptop, script, ids)
+    laptop.ok("close", laptop.ok("ready", "--under", ids["unjudged"])[0]["id"])
+    for title in ("follow_up", "asker"):
+        [ids[title]] = (task["id"] for task in laptop.ok("list") if task["title"] == title)
+    _require_stages(laptop, ids, passed="done", refused="failed", met="done", exhausted="review")
+
+
 def _plan_goals(laptop, ids):
-    names = ids | {"subtasks": json.dumps(SUBTASKS)}
-    _run_script(laptop, GOALS, names)
-    del names["subtasks"]
-    ids |= names
+    _run_script(laptop, GOALS, ids)
     for _ in SUBTASKS:
         _wait_until(lambda: laptop.ok("ready", "--under", ids["reached"]))
         laptop.ok("done", laptop.ok("ready", "--under", ids["reached"])[0]["id"])
@@ -450,6 +596,8 @@ def _write_home():
         laptop.ok("backup", "encrypted.backup", "--passphrase-file", "passphrase")
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
+        _judge_goals(laptop, ids)
+        _decide_on_deliveries(laptop, ids)
         _land_work(laptop, ids)
         _fill_queue(laptop, ids)
         _open_pull_requests(laptop, ids)

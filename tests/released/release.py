@@ -24,11 +24,14 @@ COMMITS = {
     "0.1.0": "0b651ebdf0ca1adee91a886254fa67758f9a65d0",
     "0.2.0": "c1676bdfcd9b0a4be2ccbb53f9d07de41bcd5684",
     "0.3.0": "7c991a30adbe3c274073c5c41e724b586676a97f",
+    "0.4.0": "d43379e7879b8dcc0e7c33d824d92a74a203e681",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS
 #: The releases that have files, attempt logs and landing.
 SINCE_0_2 = tuple(COMMITS)[1:]
+#: The releases that have receipts, goals and services of workers.
+SINCE_0_3 = tuple(COMMITS)[2:]
 
 
 @functools.cache

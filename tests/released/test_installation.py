@@ -16,7 +16,7 @@ import pytest
 
 from mesh.node.clock import OFFSET_VARIABLE
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, RUN_S_MAX, Machine
-from tests.released.release import COMMITS, SINCE_0_2
+from tests.released.release import COMMITS, SINCE_0_2, SINCE_0_3
 from tests.released.sample import AGENTS, unpack
 
 pytestmark = [pytest.mark.full, pytest.mark.integration]
@@ -122,7 +122,7 @@ def test_landing_through_the_mesh_continues(laptop, tmp_path):
     assert laptop.shell("git ls-tree --name-only main").stdout.split() == ["bundled", "src"]
 
 
-@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize("laptop", SINCE_0_3, indirect=True)
 def test_queue_lands_the_waiting_deliveries_once_the_target_passes(laptop, tmp_path):
     laptop.project = tmp_path / "app"
     laptop.ok("up")
@@ -136,7 +136,7 @@ def test_queue_lands_the_waiting_deliveries_once_the_target_passes(laptop, tmp_p
     assert set(files) == {"conflicted", *names}
 
 
-@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize("laptop", SINCE_0_3, indirect=True)
 def test_proposed_breakdown_is_approved_and_completes_its_goal(laptop):
     laptop.ok("up")
     goal = laptop.ids["proposed"]
@@ -148,7 +148,7 @@ def test_proposed_breakdown_is_approved_and_completes_its_goal(laptop):
     wait_until(lambda: laptop.ok("show", goal)["stage"] == "done")
 
 
-@pytest.mark.parametrize("laptop", ["0.3.0"], indirect=True)
+@pytest.mark.parametrize("laptop", SINCE_0_3, indirect=True)
 def test_service_file_starts_the_saved_worker(laptop, tmp_path):
     laptop.ok("up")
     command, task = service_command(tmp_path / "worker.service"), laptop.ids["stalled"]

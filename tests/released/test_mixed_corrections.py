@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300
 def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_path):
     origin = make_origin(tmp_path)
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
-    with mixed_mesh(tmp_path) as (new, old):
+    with mixed_mesh(tmp_path, "0.3.0") as (new, old):
         told, edited = (new.ok("create", title)["id"] for title in ("Told", "Edited"))
         new.ok("gate", "add", "eyes", "--human")
         converge(new, old)

@@ -8,7 +8,7 @@ from mesh.core.errors import Precondition
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.worker.git.projects import ENVIRONMENT, clone, landed_titles, make_origin, sh
 from tests.released.mixed import converge, mixed_mesh
-from tests.released.release import SINCE_0_2, ReleasedMachine
+from tests.released.release import SINCE_0_2, SINCE_0_3, ReleasedMachine
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
 APPEND = (
@@ -96,10 +96,11 @@ def test_a_current_worker_on_a_node_of_0_2_runs_commands_but_no_worktrees(tmp_pa
         old.end()
 
 
+@pytest.mark.parametrize("release", SINCE_0_3)
 @pytest.mark.parametrize("order", [1, -1], ids=["old-node", "new-node"])
-def test_a_worker_lands_through_a_node_of_the_other_version(tmp_path, order):
+def test_a_worker_lands_through_a_node_of_the_other_version(tmp_path, order, release):
     home, origin = tmp_path / "home", make_origin(tmp_path)
-    node, worker = [ReleasedMachine(home, "0.3.0"), Machine(home)][::order]
+    node, worker = [ReleasedMachine(home, release), Machine(home)][::order]
     variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
     try:
         node.ok("init", "--name", "acme")

@@ -16,7 +16,7 @@ WAIT_S_MAX = 110
 
 @pytest.mark.timeout(300)
 def test_a_failure_on_a_released_node_is_told_once(tmp_path):
-    with receivers() as got, mixed_mesh(tmp_path) as (new, old):
+    with receivers() as got, mixed_mesh(tmp_path, "0.3.0") as (new, old):
         for machine in (new, old):
             machine.ok("config", "set", "mail_server", got.mail_server)
             machine.ok("config", "set", "alerts", got.url, "mailto:ops@example.com")

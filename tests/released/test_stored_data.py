@@ -17,9 +17,9 @@ from mesh.storage import Home
 from mesh.worknode.text import id_bytes
 from tests.released.compare import differences
 from tests.released.home import HERE
-from tests.released.queries import read_home, read_task_file
+from tests.released.queries import read_home, read_lifecycles, read_task_file
 from tests.released.release import COMMITS, SINCE_0_2
-from tests.released.sample import unpack
+from tests.released.sample import RECORDED_IN, unpack
 
 #: Keys that hold sentences for people. They must stay, but may be reworded.
 PROSE = {"why", "help", "caveats", "revoked"}
@@ -43,6 +43,11 @@ def facts(tmp_path, monkeypatch, release):
 
 def recorded(release, name):
     return json.loads((HERE / release / f"{name}.json").read_text())
+
+
+def relocated(results, folder):
+    """Return *results* with the paths that they would have where the sample was recorded."""
+    return json.loads(json.dumps(results).replace(str(folder), str(RECORDED_IN)))
 
 
 def without_prose(value, key=None):
@@ -77,6 +82,10 @@ def corrected(release, results):
     # Workers are named by machine, and those of one machine share a cause.
     text = re.sub(r"the worker with process id \d+ on", "a worker on", json.dumps(results))
     results = json.loads(re.sub(r'("worker_paused [0-9a-f]+) \d+"', r'\1"', text))
+    # A check that has passed before a review is shown.
+    for query, result in results.items():
+        if query.startswith(("diff passed ", "diff silent ", "diff refused ")):
+            result["check"] = {"command": "echo 3 passed", "passed": True, "output": "3 passed\n"}
     if release != "0.1.0":
         return results
     # A check is offered only to validators.
@@ -103,9 +112,18 @@ def fields_of(result):
 
 @pytest.mark.full
 def test_home_gives_the_released_results(tmp_path, facts, release):
-    results = read_home(perform, tmp_path / "home", facts["ids"])
+    results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
-    assert differences(comparable(expected), comparable(results)) == []
+    found = differences(comparable(expected), comparable(results))
+    assert not found, "\n".join(found)
+
+
+@pytest.mark.parametrize("release", [path.parent.name for path in HERE.glob("*/lifecycles.json")])
+async def test_every_task_reads_as_in_the_release(tmp_path, release):
+    results = relocated(await read_lifecycles(tmp_path / "home"), tmp_path)
+    expected = corrected(release, recorded(release, "lifecycles"))
+    found = differences(without_prose(expected), without_prose(results))
+    assert not found, "\n".join(found)
 
 
 @pytest.mark.full
