@@ -289,6 +289,10 @@ def reopen(data: dict[str, Any]) -> str:
     if revert := data.get("revert"):
         lines += [
             f"  it runs again once {short(revert)}  {truncate(revert['title'], 50)}  has landed",
+            *(
+                f"  and {short(it)}, for an earlier landing"
+                for it in data.get("earlier_reverts", ())
+            ),
             f"  to drop it instead: mesh cancel {short(data)}",
         ]
     if dependants := data.get("dependants"):

@@ -42,10 +42,10 @@ def services(
     from mesh.features.backup import schedule, snapshots  # noqa: PLC0415 - as above
     from mesh.features.files import log_publisher, replication  # noqa: PLC0415 - as above
     from mesh.features.index.service import keep_indexed  # noqa: PLC0415 - as above
-    from mesh.features.landing import late_records, presence  # noqa: PLC0415 - as above
+    from mesh.features.landing import presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.tasks import claim_reaper, delegation  # noqa: PLC0415 - as above
+    from mesh.features.tasks import claim_reaper, delegation, reconciler  # noqa: PLC0415 - as above
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     def setting(name: str, default: Any = "") -> Any:
@@ -56,7 +56,7 @@ def services(
     found: dict[str, Service] = {
         "sessions": partial(claim_reaper.run_reaper, node),
         "landers": partial(presence.watch_landers, node),
-        "late records": partial(late_records.watch_late_records, node),
+        "reconciler": partial(reconciler.run_reconciler, node),
         "state": partial(snapshots.save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
         "logs": partial(log_publisher.publish_logs, node),

@@ -9,8 +9,8 @@ from typing import Any
 import trio
 
 from mesh.features.index.service import index_of
-from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.claim_reaper import release_dead_claims
+from mesh.features.tasks.reconciler import reconcile
 from mesh.node.node import open_node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS
@@ -48,7 +48,7 @@ def perform(
                 await release_dead_claims(node)
             result = await perform_operation(context, operation, arguments)
             if operation.acts:
-                await settle_goals(node)
+                await reconcile(node)
             if on_warning is not None:
                 for warning in context.warnings:
                     on_warning(warning)

@@ -9,19 +9,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL
 from crdt.cells import REGISTER, Dot, RegisterCell
-from mesh.worknode.delivery import (
-    ATTESTED,
-    OVERRIDE,
-    REVIEWED,
-    Verdict,
-    delivery_of,
-    reopened_hlc,
-    verdict_on,
-)
+from mesh.worknode.delivery import ATTESTED, REVIEWED, Verdict
 from mesh.worknode.gates import Gate, checked_task, gates_over
-from mesh.worknode.goals import is_done_by_subtasks
+from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.record import Worknode
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import TaskState
@@ -44,13 +35,10 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
     record = store.worknodes.get(task_id)
     if record is None:
         return None
-    task_state = record.task_state(store.order)
-    if is_done_by_subtasks(record, has_result=task_state.result is not None):
-        return None
-    delivery = delivery_of(record, task_state)
-    document = delivery.document if delivery and delivery.is_current else None
+    history = None if is_plain(record) else history_of(store, task_id)
+    delivery = history.current if history else None
     completion = (
-        (delivery.hlc, delivery.dot) if delivery and document else _completion(record, task_state)
+        (delivery.hlc, delivery.dot) if delivery else _completion(record, store.task_state(task_id))
     )
     if completion is None:
         return None
@@ -59,11 +47,12 @@ def unmet_gates(store: Store, task_id: WorknodeId) -> UnmetGates | None:
         for gate in gates_over(store, task_id, at_hlc=completion[0])
         if gate.rules.get("enforced")
         and gate.hlc < completion[0]
-        and not all(
-            document and verdict_on(record, name, document) for name in verdicts_required_by(gate)
-        )
+        and not all(delivery and name in delivery.approvals for name in verdicts_required_by(gate))
     ]
-    if not gates or _is_overridden(record, task_state) or checked_task(store, task_id) is not None:
+    if not gates or checked_task(store, task_id) is not None:
+        return None
+    history = history or history_of(store, task_id)
+    if history.is_waived or history.is_done_by_subtasks:
         return None
     return UnmetGates(gates, *completion)
 
@@ -87,10 +76,3 @@ def _completion(record: Worknode, task_state: TaskState) -> tuple[int, Dot] | No
         return None
     is_history = any(cell.hlc <= creation.hlc for creation in record.creates.values())
     return None if is_history else (cell.hlc, cell.dot)
-
-
-def _is_overridden(record: Worknode, task_state: TaskState) -> bool:
-    cell = record.cells.get((NS_APPROVAL, OVERRIDE, REGISTER))
-    return (
-        isinstance(cell, RegisterCell) and bool(cell.value) and cell.hlc > reopened_hlc(task_state)
-    )

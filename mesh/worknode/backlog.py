@@ -26,10 +26,9 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
-from mesh.worknode.cancellation import CANCELLED
-from mesh.worknode.delivery import delivery_of
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.gates import checked_task
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import (
     SEARCH_MAX,
@@ -43,7 +42,7 @@ from mesh.worknode.record import is_plain_output
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
 from mesh.worknode.store import Store
 from mesh.worknode.task import ORDER_BITS, Row, row_of
-from mesh.worknode.task_state import COMPLETED, ENDED, FREE, STARTED, EntryOrder, Step
+from mesh.worknode.task_state import CANCELLED, COMPLETED, ENDED, FREE, STARTED, EntryOrder, Step
 from mesh.worknode.urgency import rises_at
 
 #: Urgency is inherited across this many dependencies. A guess; a cycle would never end.
@@ -478,7 +477,7 @@ class Backlog:
             return suspension
         reason, why = _PARKED[stage]
         if stage is Stage.REVIEW:
-            delivery = delivery_of(self.store.worknodes[node], self.store.task_state(node))
+            delivery = history_of(self.store, node).current
             if delivery is not None and delivery.hold is not None and delivery.hold.missing:
                 why = f"{why}: {delivery.hold.reason}"
         below = self._open_below(node)

@@ -29,8 +29,8 @@ from crdt.classes import frozen
 from crdt.codec import encode
 from mesh.core.writes import Append, Increment, SetRegister
 from mesh.worknode.levels import DECISIONS, decided_values
+from mesh.worknode.lifecycle.status import status_of
 from mesh.worknode.store import PROGRESS, STATUS, Store
-from mesh.worknode.task import status_of
 from mesh.worknode.text_versions import VERSION_CELLS, TextHistory, live_versions
 
 

@@ -84,6 +84,8 @@ class Worknode:
     _task_state: TaskState | None = field(default=None, eq=False, repr=False)
     #: What the cached state of an exclusive task was computed from: steps, certificates and voters.
     _state_inputs: tuple[object, ...] = field(default=(), eq=False, repr=False)
+    #: The cache of `mesh.worknode.lifecycle.history_of`, which the store drops on each change.
+    history: object = field(default=None, eq=False, repr=False)
 
     def step(self, step: Step) -> None:
         """Add a step, and update the cached task state; drop that if the step is out of order."""

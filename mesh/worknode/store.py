@@ -202,6 +202,7 @@ class Store:
         record = self.worknodes.warm(node)
         if record is None:
             record = self.worknodes[node] = Worknode()
+        record.history = None
         self.dirty.add(node)
         for changed in self._followers:
             changed.add(node)

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from capability.ops import NS_PLAIN, NS_PLAN, OP_REGISTER, OP_RELEASE
+from capability.ops import NS_PLAIN, NS_PLAN
 from capability.values import TAG_INSTANT
 from crdt.cells import (
     DOT_INDEX_BITS,
@@ -23,17 +23,18 @@ from crdt.classes import frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.worknode.cancellation import CANCELLED, standing_cancellation
-from mesh.worknode.delivery import DELIVERED, QUESTION, delivery_of
+from mesh.worknode.delivery import QUESTION
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import gate_cells
 from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.history import History, history_of, is_plain
+from mesh.worknode.lifecycle.status import standing_status, status_of
 from mesh.worknode.markers import MARKER_KINDS
 from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
-from mesh.worknode.task_state import ENDED, FREE, Step, TaskState
+from mesh.worknode.task_state import CANCELLED, ENDED, FREE, Step, TaskState
 from mesh.worknode.text import node_of, parse_duration, to_json
 from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 
@@ -44,8 +45,6 @@ ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
 PAUSE: Final = "_pause"
 #: The key in that record which marks a follow-up that awaits approval.
 FOLLOW_UP: Final = "follow_up"
-#: Retries after a failure, unless the task sets `max_retries`.
-RETRIES_DEFAULT: Final = 3
 RETRY_MS_MAX: Final = 3_600_000
 #: A status can arrive before the result or claim that caused it. The task is not offered for this
 #: long, in ms, while that entry is on its way. A guess: one round of anti-entropy.
@@ -91,7 +90,7 @@ class Row:
     """The scheduling data of one item: what decides whether and when agents can start it."""
 
     is_task: bool
-    #: The `status` field, or `cancelled` while a cancellation stands against later work.
+    #: The status by its history, from which the `status` field can differ after a race.
     status: str
     parent: WorknodeId | None
     since_ms: int
@@ -133,6 +132,7 @@ class Row:
     is_duplicated: bool
     has_budget: bool
     is_goal: bool
+    has_race: bool
 
     @property
     def is_open(self) -> bool:
@@ -170,7 +170,11 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
     status = cells.get((*STATUS, REGISTER))
     ended_ms = milliseconds(status.hlc) if isinstance(status, RegisterCell) else 0
     life_ms = _number(cells, "expires_after")
-    state, parked = _state(record, task_state)
+    history = None
+    # Most tasks are only claimed and finished, which replay says all about.
+    if not is_plain(record) or any(step.value == CANCELLED for step in record.steps):
+        history = history_of(store, node)
+    state = standing_status(history) if history else status_of(record, task_state)
     not_before_ms = _instant(cells, "not_before") or 0
     is_paused, held_max = _pause(cells, state)
     respects_assignees = _register(cells, "respect_assignees")
@@ -202,47 +206,21 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
-        parked=parked,
+        parked=_parked(record, state, history),
         has_budget=(*BUDGET, REGISTER) in cells,
         is_goal=is_goal(record),
+        has_race=history is not None and history.has_race,
         is_duplicated=len(task_state.claims) > 1 and duplication(record, task_state) is not None,
     )
 
 
-def _state(record: Worknode, task_state: TaskState) -> tuple[str, Stage | None]:
-    """Return a task's status, and its lifecycle stage if it awaits review, merging or an answer."""
-    status = status_of(record, task_state)
-    if status not in CLOSED and record.steps and standing_cancellation(record, task_state.order):
-        return CANCELLED, None
+def _parked(record: Worknode, status: str, history: History | None) -> Stage | None:
+    """Return a task's stage if it awaits a review, a landing or an answer."""
     if status == "blocked" and _register(record.cells, QUESTION) is not None:
-        return status, Stage.NEEDS_ANSWER
+        return Stage.NEEDS_ANSWER
     if status in FREE and is_proposed(record):
-        return status, Stage.REVIEW
-    delivery = (
-        delivery_of(record, task_state)
-        if task_state.highest_attempt and status not in ENDED
-        else None
-    )
-    if delivery is not None and delivery.is_current:
-        return status, delivery.stage
-    if status == "in_progress" and task_state.holder is None:
-        # A validator of 0.1.0 rejects without clearing the status that the delivery has set.
-        is_rejected = delivery is not None and task_state.last[0] == delivery.hlc
-        if is_rejected or _was_marked_for_delivery(record, task_state):
-            return "pending", None
-    return status, None
-
-
-def _was_marked_for_delivery(record: Worknode, task_state: TaskState) -> bool:
-    """
-    Return whether the status is the one that a lander sets as it releases a delivery.
-
-    That can be later than the delivery's return on the other side of a partition.
-    """
-    if (NS_PLAIN, DELIVERED, REGISTER) not in record.cells or not task_state.last:
-        return False
-    latest = {step.code for step in record.steps if step.hlc == task_state.last[0]}
-    return latest >= {OP_RELEASE, OP_REGISTER}
+        return Stage.REVIEW
+    return history.current.stage if history and status not in ENDED and history.current else None
 
 
 def is_proposed(record: Worknode) -> bool:
@@ -284,19 +262,6 @@ def _in_transit_ms(status: Cell | None, task_state: TaskState) -> int:
     if not is_free or not isinstance(status, RegisterCell) or not isinstance(status.value, str):
         return 0
     return 0 if status.value in FREE else milliseconds(status.hlc) + IN_TRANSIT_MS
-
-
-def status_of(record: Worknode, task_state: TaskState) -> str:
-    """Return a task's status, which is `failed` once it is out of retries; empty if unset."""
-    if not task_state.highest_attempt:
-        status = record.cells.get((*STATUS, REGISTER))
-        value = status.value if isinstance(status, RegisterCell) else None
-        return value if isinstance(value, str) else ""
-    if task_state.failures and task_state.status in FREE and task_state.holder is None:
-        tries = _number(record.cells, "max_retries")
-        if task_state.failures > (RETRIES_DEFAULT if tries is None else tries):
-            return "failed"
-    return task_state.status
 
 
 def _register(cells: dict[CellKey, Cell], name: str) -> Value:

@@ -18,6 +18,8 @@ from mesh.core.writes import Append
 from mesh.features.agents.claim_views import current_delivery
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, RESULT, reopened_hlc
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log, read_fields
 from mesh.worknode.review_claims import ATTEMPT_NOTES
 from mesh.worknode.text import from_json, id_bytes, id_text, node_of, node_value, to_json
@@ -80,13 +82,17 @@ def summary_of(replica: Replica, task: WorknodeId) -> str | None:
     state = replica.store.task_state(task)
     if state.result is None and current_delivery(replica, task) is None:
         return None
-    # Of concurrent attempts, which share a number, the later delivery stands.
-    texts = {
-        note.attempt: note.text
-        for note in notes_of(replica, task)
-        if note.kind == SUMMARY and note.hlc > reopened_hlc(state)
-    }
+    notes = [note for note in notes_of(replica, task) if note.kind == SUMMARY]
     stored = state.result.value if state.result else None
+    delivery = current_delivery(replica, task)
+    if delivery and (history := history_of(replica.store, task)).has_race:
+        # Work from the other side of a partition is no part of this change.
+        facts = filter(history.is_recent, history.of(Kind.DELIVERED))
+        own = {(it.hlc, it.author) for it in facts if it is delivery.fact or delivery.fact.saw(it)}
+        notes, stored = [note for note in notes if (note.hlc, note.signer) in own], None
+    else:
+        notes = [note for note in notes if note.hlc > reopened_hlc(state)]
+    texts = {note.attempt: note.text for note in notes}
     result = _text(replica, stored[1]) if isinstance(stored, tuple) else ""
     parts: list[str] = []
     for text in filter(None, (*texts.values(), result)):

@@ -12,7 +12,7 @@ from mesh.features.agents.questions import Question
 from mesh.features.agents.usage import Run, Usage, runs_of, total_usage
 from mesh.operations.context import Context
 from mesh.worknode import task_state
-from mesh.worknode.goals import is_met_in
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log
 from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.task_state import TaskState, is_ok
@@ -99,7 +99,7 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
             reason = result_summary(replica, run.result)
         elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:
             reason = result_summary(replica, run.end)
-        elif outcome == "released" and is_met_in(replica.store.worknodes[task_id], claim.attempt):
+        elif outcome == "released" and history_of(replica.store, task_id).is_met_in(claim):
             outcome, reason = "done", "found the goal met"
         elif outcome == "released" and claim.attempt in questions_by_attempt:
             outcome, reason = "asked", questions_by_attempt[claim.attempt]

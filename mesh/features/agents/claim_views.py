@@ -9,13 +9,17 @@ from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import OP_RESULT
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
+from mesh.features.agents.authority import is_restricted_to_fields
 from mesh.features.agents.registry import agent_name, agent_of, agent_record_id, session_name
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.swarm import offers
-from mesh.worknode.delivery import ATTESTED, Delivery, delivery_of
+from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.duplicates import distinct_alternates
 from mesh.worknode.gates import check_id
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.history import history_of, is_plain
+from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle
 from mesh.worknode.reading import read_fields
@@ -114,8 +118,12 @@ def actor_name(context: Context, author: NodeKey, session: bytes) -> str:
 def current_delivery(replica: Replica, task_id: WorknodeId) -> Delivery | None:
     """Return a task's delivery, unless rejected or superseded."""
     record = replica.store.worknodes.get(task_id)
-    delivery = record and delivery_of(record, record.task_state(replica.store.order))
-    return delivery if delivery and delivery.is_current else None
+    return history_of(replica.store, task_id).current if record and not is_plain(record) else None
+
+
+def writer_for(context: Context, task_id: WorknodeId) -> HistoryWriter:
+    node, may_append = context.node, not is_restricted_to_fields(context)
+    return HistoryWriter(node.replica.store, node.node_key, task_id, may_append)
 
 
 def is_check_due(replica: Replica, check: WorknodeId, task_id: WorknodeId) -> bool:
@@ -200,6 +208,9 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     def result_view(result: Step) -> ResultView:
         claim = claim_for_result(replica, task_id, result)
         value = result.value[1] if isinstance(result.value, tuple) else None
+        delivery = current_delivery(replica, task_id) if result is state.result else None
+        if delivery and (history := history_of(replica.store, task_id)).has_race:
+            value = history.result_of(delivery)
         document = node_of(value)
         return {
             "by": holder_name(context, claim),

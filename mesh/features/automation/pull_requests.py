@@ -6,8 +6,8 @@ from typing import Final
 
 from capability.ops import NS_COMMENT
 from mesh.core.errors import Conflict
-from mesh.core.writes import Append, SetRegister, Write
-from mesh.features.agents.claim_views import WorkView, current_delivery, work_view
+from mesh.core.writes import Append, Write
+from mesh.features.agents.claim_views import WorkView, current_delivery, work_view, writer_for
 from mesh.features.automation import questions
 from mesh.features.landing.pull_requests import is_proposed, record_write
 from mesh.features.landing.queue import return_delivery
@@ -18,7 +18,6 @@ from mesh.operations.context import Context
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json
 
 _REOPENED: Final = "The pull request has been reopened."
@@ -62,7 +61,7 @@ async def resume(context: Context, args: PullRequestResumeArgs) -> WorkView:
     is_asking = node.tasks.stage(task_id, node.now().wall_ms) is Stage.NEEDS_ANSWER
     if is_asking and current_delivery(node.replica, task_id) is not None:
         # An answer alone would discard the delivery, and offer the task to an agent.
-        await context.submit([*writes, SetRegister(task_id, *STATUS, "in_progress")])
+        await context.submit([*writes, *writer_for(context, task_id).marked("in_progress")])
         await questions.answer(context, {"node": args["node"], "text": _REOPENED})
     else:
         await context.submit(writes)

@@ -17,7 +17,7 @@ from capability.ops import NS_PLAIN
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, current_delivery, holder_name
+from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
 from mesh.features.agents.questions import Question, dialogue_write, questions_of
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
@@ -107,7 +107,7 @@ def question_writes(
     context: Context, task_id: WorknodeId, text: str, attempt: int | None = None
 ) -> list[Write]:
     return [
-        SetRegister(task_id, *STATUS, _BLOCKED),
+        *writer_for(context, task_id).marked(_BLOCKED),
         SetRegister(task_id, *_QUESTION, text),
         dialogue_write(task_id, "question", text, author=caller_name(context), attempt=attempt),
     ]

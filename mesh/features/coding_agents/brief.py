@@ -27,9 +27,9 @@ from mesh.features.tree.work_log import LogEntry, work_log
 from mesh.operations.args import BriefArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import RESULT
 from mesh.worknode.folders import folder_named
 from mesh.worknode.gates import checked_task, lineage
+from mesh.worknode.lifecycle import history as lifecycle
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -194,10 +194,11 @@ def _file_rules(context: Context, task_id: WorknodeId) -> Iterator[str]:
 
 
 def _delivered(replica: Replica, task_id: WorknodeId) -> str | None:
-    if current_delivery(replica, task_id) is None:
-        return None
-    document = node_of(read_fields(replica, task_id).register(NS_PLAIN, RESULT))
-    return _text(replica, task_id, RESULT) if document is None else _text(replica, document, BODY)
+    delivery = current_delivery(replica, task_id)
+    result = lifecycle.history_of(replica.store, task_id).result_of(delivery)
+    if document := node_of(result):
+        return _text(replica, document, BODY)
+    return result if isinstance(result, str) else None
 
 
 def _result(replica: Replica, other: WorknodeId) -> str | None:

@@ -23,12 +23,12 @@ from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
 from mesh.replica.enforcement import Enforcement
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import LANDED
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.error_fingerprint import fingerprint_of
 from mesh.worknode.files import is_internal
 from mesh.worknode.fuzzy_match import as_choice, searchable, unaccented
 from mesh.worknode.gates import checked_task
+from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.names import safe_name, title_of
 from mesh.worknode.reading import FieldReader, read_fields
 from mesh.worknode.record import is_plain_output
@@ -38,7 +38,7 @@ from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task import Row, row_of
 from mesh.worknode.task_state import COMPLETED, ENDED, Step, is_ok
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.text import Json
 from mesh.worknode.unfinished import sibling_key
 from mesh.worknode.view import Views, kind_of, status_of
 
@@ -298,8 +298,9 @@ class ItemReader:
         if run.result is not None and state.result is not None and run.result.at == state.result.at:
             if item.state is not State.DONE:
                 return Fate.PENDING if row.is_open else Fate.NOT_LANDED
-            landing = to_json(read_fields(replica, task).register(NS_PLAIN, LANDED))
-            is_unchanged = isinstance(landing, dict) and not landing.get("merged")
+            is_delivered = not is_plain(replica.store.worknodes[task])
+            landing = history_of(replica.store, task).landing if is_delivered else {}
+            is_unchanged = landing and not landing.get("merged")
             return Fate.OTHER if is_unchanged else Fate.LANDED
         if run.is_delivered:
             delivery = current_delivery(replica, task) if row.parked else None

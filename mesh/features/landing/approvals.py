@@ -11,7 +11,6 @@ from mesh.features.landing.receipts import receipts_of
 from mesh.features.landing.records import (
     is_same_repository,
     landing_of,
-    mapping_at,
     target_of,
     texts_in,
 )
@@ -19,7 +18,8 @@ from mesh.operations.args import LandingApprovalsArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED, OVERRIDE, REVIEWED
+from mesh.worknode.delivery import OVERRIDE, REVIEWED
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.text import id_bytes, id_text
 
 
@@ -69,7 +69,8 @@ def _approved(replica: Replica, task_id: WorknodeId) -> list[str]:
 
 def _proposed(replica: Replica, task_id: WorknodeId, path: str) -> Proposed | None:
     pull, landing = pull_request_of(replica, task_id), landing_of(replica, task_id)
-    files = texts_in(mapping_at(replica, task_id, DELIVERED).get("files"))
+    delivery = history_of(replica.store, task_id).latest
+    files = texts_in(delivery and delivery.document.get("files"))
     if pull is None or (files and path not in files) or (pull["state"] == "closed" and not landing):
         return None
     # A lander writes a receipt before each version of the pull request.

@@ -24,6 +24,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task
 from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import iso
 
@@ -65,8 +66,9 @@ def is_steerable(replica: Replica, task: WorknodeId) -> bool:
 def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
     """Return the claim whose work has landed, is the result, or is delivered."""
     state, delivery = replica.store.task_state(task), current_delivery(replica, task)
-    if (landing := landing_of(replica, task)) is not None:
-        # A delivery may have been pushed while another node returned it, and then been replaced.
+    done = history_of(replica.store, task).completion
+    if done and done.is_legacy and (landing := landing_of(replica, task)) is not None:
+        # An older lander does not name its delivery, which may have been replaced during the push.
         receipts, pull = receipts_of(replica, task), record_of(replica, task)
         pushed = (r for r in receipts if r["commit"] == landing["commit"] and not r["found"])
         commits = [*(r["delivered"] for r in pushed), landing["merged"], pull and pull["delivered"]]

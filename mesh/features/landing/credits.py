@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL
 from mesh.features.agents.attempt_notes import SUMMARY, notes_of, summary_of
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, runs_of
@@ -13,13 +12,11 @@ from mesh.features.landing.revert_records import original_of
 from mesh.operations.args import LandingCreditsArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED, REVIEWED, verdict_on
+from mesh.worknode.delivery import ATTESTED, REVIEWED
 from mesh.worknode.gates import checked_task
 from mesh.worknode.goals import is_goal
 from mesh.worknode.names import ancestors_of, title_of
-from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import to_json
 
 
 class Credits(TypedDict):
@@ -76,10 +73,10 @@ def _reviewers(replica: Replica, task: WorknodeId) -> list[str]:
     if delivery is None:
         return []
     names = []
-    if verdict_on(store.worknodes[task], ATTESTED, delivery.document):
+    if ATTESTED in delivery.approvals:
         checks = (child for child in store.siblings(task) if checked_task(store, child))
         runs = [run for check in checks for run in runs_of(replica, check) if run.result]
         names += _agents(sorted(runs, key=lambda run: run.claim.hlc)[-1:])
-    if verdict_on(store.worknodes[task], REVIEWED, delivery.document):
-        names.append(str(to_json(read_fields(replica, task).register(NS_APPROVAL, REVIEWED))["by"]))
+    if verdict := delivery.approvals.get(REVIEWED):
+        names.append(str(verdict.data.get("by")))
     return names

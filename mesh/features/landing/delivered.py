@@ -14,8 +14,8 @@ from mesh.features.tasks.stacking import layers_of
 from mesh.operations.args import ChangeCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import Delivery
 from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, id_text

@@ -20,14 +20,13 @@ from mesh.features.landing.records import (
     change_of,
     commit_in,
     landing_of,
-    mapping_at,
     target_of,
 )
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED, delivery_of
 from mesh.worknode.files import CONTENT, META, ROLE, FileRecord, files_of
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -94,7 +93,8 @@ def _commit(context: Context, task_id: WorknodeId) -> str:
     """Return the task's git commit that was merged or awaits review or merging, else its latest."""
     node = context.node
     landing, change = landing_of(node.replica, task_id), change_of(node.replica, task_id)
-    delivered = commit_in(mapping_at(node.replica, task_id, DELIVERED).get("commit"))
+    delivery = history_of(node.replica.store, task_id).latest
+    delivered = commit_in(delivery and delivery.commit)
     is_decided = node.tasks.stage(task_id, node.now().wall_ms) in {
         Stage.REVIEW,
         Stage.LANDING,
@@ -118,8 +118,8 @@ def _evidence(
 ) -> tuple[FileRecord | None, FileRecord | None]:
     """Return the patch of *commit* from the worker that made it, and its latest check."""
     replica = context.node.replica
-    record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
-    delivery = delivery_of(record, state)
+    state = replica.store.task_state(task_id)
+    delivery = history_of(replica.store, task_id).latest
     claimants = {author for author, _ in state.claims}
     if delivery is None:
         patch, check = (_latest(replica, task_id, role, {commit}, claimants) for role in _ROLES)

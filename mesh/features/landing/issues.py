@@ -11,9 +11,9 @@ from mesh.features.policy.authorship import UNKNOWN_AUTHOR
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
 from mesh.worknode.text import from_json
 
 
@@ -30,7 +30,7 @@ async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
     elif (known := issue_of(replica, task)) and known["event"] == args["event"]:
         return reference(replica, task)
     elif replica.store.task_state(task).is_ended:
-        writes.append(SetRegister(task, *STATUS, "pending"))
+        writes.append(status_write(task, "pending"))
     fields = {
         "title": args["title"],
         "description": args["description"],

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
@@ -17,6 +16,7 @@ from mesh.features.landing.credits import has_command_output
 from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import (
+    RECORD,
     IssueLink,
     PullRequestRecord,
     is_proposed,
@@ -33,14 +33,16 @@ from mesh.features.landing.records import (
     is_same_repository,
     landing_key,
     landing_of,
+    mapping_at,
     require_commit,
     target_of,
     target_write,
     text_in,
 )
+from mesh.features.landing.stops import record_landing
 from mesh.features.landing.waits import Wait, clear_writes, lander_claim, wait_of
 from mesh.features.tasks.eligibility import REPOSITORY
-from mesh.features.tasks.review import accept_delivery, release_delivery
+from mesh.features.tasks.review import release_delivery
 from mesh.operations.args import (
     PullRequestBriefArgs,
     PullRequestMergedArgs,
@@ -50,14 +52,14 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import READ_BATCH, TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, QUESTION
+from mesh.worknode.delivery import DELIVERED
 from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import by_prefix, resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json, to_json
+from mesh.worknode.text import from_json
 
 #: A copy of the delivery that the pull request has. It may be merged after it was returned.
 _PROPOSED: Final = "_proposed"
@@ -188,8 +190,7 @@ async def record(context: Context, args: PullRequestRecordArgs) -> WorkView:
     is_delivered = delivery is not None and delivery.document.get("commit") == args["delivered"]
     if delivery is not None and args["delivered"] and is_delivered:
         changes |= {"attempt": delivery.attempt, "delivered": args["delivered"]}
-        stored = read_fields(replica, task_id).register(NS_PLAIN, DELIVERED)
-        writes += [SetRegister(task_id, NS_PLAIN, _PROPOSED, stored)]
+        writes += [SetRegister(task_id, NS_PLAIN, _PROPOSED, from_json(delivery.document))]
         writes += clear_writes(context, task_id)
     writes.append(record_write(context, task_id, changes))
     if args["delivered"] and holder and Caller.of(context).has_made(replica, holder):
@@ -210,8 +211,8 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
         short = short_id(replica, task_id)
         raise Conflict(f"task {short} does not wait for a merge", hint=f"see: mesh show {short}")
     delivery = current_delivery(replica, task_id)
-    if delivery is None or state.is_ended or state.status == "blocked":
-        await context.submit(list(_delivery_writes(context, task_id)))
+    named = history_of(replica.store, task_id).approved_delivery(args["head"])
+    proposed = mapping_at(replica, task_id, _PROPOSED) or mapping_at(replica, task_id, DELIVERED)
     landing: Landing = {
         "branch": args["branch"],
         "commit": require_commit(args["commit"]),
@@ -231,16 +232,9 @@ async def merged(context: Context, args: PullRequestMergedArgs) -> WorkView:
         )
         writes.append(Append(task_id, NS_COMMENT, "comments", from_json({"text": text})))
     tree = require_commit(args["tree"]) if args["tree"] else ""
-    await accept_delivery(context, task_id, *writes, landed={**landing, FORGE_TREE: tree})
+    document, landed = named.document if named else proposed, {**landing, FORGE_TREE: tree}
+    carrier = mapping_at(replica, task_id, RECORD).get("carrier")
+    await record_landing(
+        context, task_id, document, landed, *writes, number=stored["number"], carrier=carrier
+    )
     return work_view(context, task_id)
-
-
-def _delivery_writes(context: Context, task_id: WorknodeId) -> Iterable[Write]:
-    """Yield the writes that make the pull request's delivery the current one again."""
-    fields = read_fields(context.node.replica, task_id)
-    stored = fields.register(NS_PLAIN, _PROPOSED) or fields.register(NS_PLAIN, DELIVERED)
-    yield SetRegister(task_id, *STATUS, "in_progress")
-    yield SetRegister(task_id, NS_PLAIN, QUESTION, None)
-    if isinstance(document := to_json(stored), dict):
-        yield SetRegister(task_id, NS_PLAIN, DELIVERED, stored)
-        yield AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, from_json(document.get("attempt")))

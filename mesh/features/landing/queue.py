@@ -13,13 +13,14 @@ import trio
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, MeshError
-from mesh.core.writes import AddToSet, ReleaseTask, SetRegister, Write
+from mesh.core.writes import AddToSet, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
     current_delivery,
     holder_name,
     work_view,
+    writer_for,
 )
 from mesh.features.landing import corrections, presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
@@ -45,7 +46,6 @@ from mesh.features.tasks.attempt_end import perform_all
 from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.returns import is_free, return_write
 from mesh.features.tasks.review import (
-    accept_delivery,
     claim_delivery,
     closing_checks,
     reject_delivery,
@@ -61,7 +61,6 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.storage import spool
-from mesh.worknode.delivery import DELIVERED
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
@@ -253,7 +252,9 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
         "merged": args["merged"] and require_commit(args["merged"]),
         "term": None,
     }
-    target = await stops.admit_pushed(context, task_id, landing["commit"])
+    delivery = stops.pushed_delivery(context, task_id, landing)
+    if (target := target_of(context.node.replica, task_id)) is None:
+        raise stops.not_landing(context, task_id)
     writes: list[Write] = []
     if landing["merged"]:
         writes.append(AddToSet(task_id, NS_PLAIN, COMMITS, describe(landing)))
@@ -264,7 +265,7 @@ async def accept(context: Context, args: LandingAcceptArgs) -> WorkView:
             context, target["repository"] or "", branch
         )
         writes.append(write)
-    await accept_delivery(context, task_id, *writes, landed=landing)
+    await stops.record_landing(context, task_id, delivery.document, landing, *writes)
     return work_view(context, task_id)
 
 
@@ -293,9 +294,7 @@ async def return_delivery(
         context, task_id, delivery.attempt, cause=cause, reason=reason, files=list(files)
     )
     if is_free(context.node.replica, task_id, cause):
-        # Without a delivery the task is pending again, also on released nodes.
-        withdrawal = SetRegister(task_id, NS_PLAIN, DELIVERED, None)
-        await context.submit([write, withdrawal, ReleaseTask(task_id), *more])
+        await context.submit([write, *writer_for(context, task_id).withdrawn(), *more])
         if closing := list(closing_checks(context, task_id)):
             await context.submit(closing)
     else:

@@ -20,10 +20,10 @@ from mesh.features.landing.pull_requests import is_proposed, record_of
 from mesh.features.landing.records import WAITING, mapping_at, target_of
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
-from mesh.worknode.cancellation import CANCELLED
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
+from mesh.worknode.task_state import CANCELLED
 
 #: A delivery's priority, its timestamp and its task.
 Rank = tuple[int, int, WorknodeId]

@@ -12,14 +12,14 @@ from enum import StrEnum
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL, NS_PLAIN, NS_WORK
+from capability.ops import NS_WORK
 from crdt.hlc import milliseconds
 from mesh.core.writes import Append, Write
+from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.records import (
     FORGE_TREE,
     commit_in,
     landing_of,
-    mapping_at,
     text_in,
     texts_in,
 )
@@ -27,8 +27,8 @@ from mesh.features.memory.handlers import caller_name
 from mesh.operations.args import LandingReceiptArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import ATTESTED, DELIVERED, LANDED, OVERRIDE, REVIEWED
-from mesh.worknode.reading import log, read_fields
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.reading import log
 from mesh.worknode.text import from_json, iso, to_json
 
 _LOG: Final = "_receipts"
@@ -87,13 +87,12 @@ class LandingStatus(StrEnum):
 
 
 def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArgs) -> Write:
-    fields = read_fields(context.node.replica, task_id)
-    delivery = to_json(fields.register(NS_PLAIN, DELIVERED))
-    verdicts = {k: to_json(fields.register(NS_APPROVAL, k)) for k in (ATTESTED, REVIEWED, OVERRIDE)}
+    delivery = current_delivery(context.node.replica, task_id)
+    assert delivery is not None, "it is in the stage `landing`"
     receipt = {
         "commit": args["commit"],
-        "delivered": delivery["commit"],
-        "attempt": delivery["attempt"],
+        "delivered": delivery.commit,
+        "attempt": delivery.attempt,
         "tree": args["tree"],
         "command": args["command"],
         "project_check": args["project_check"],
@@ -101,11 +100,7 @@ def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArg
         "found": args["found"],
         "flaky": args["flaky"],
         "check_files": [name[-200:] for name in args["check_files"][:FILES_MAX]],
-        "approvals": {
-            kind: verdict.get("by")
-            for kind, verdict in verdicts.items()
-            if isinstance(verdict, dict) and verdict.get("delivered") == delivery
-        },
+        "approvals": {kind: it.data.get("by") for kind, it in delivery.approvals.items()},
         "by": caller_name(context),
     }
     return Append(task_id, NS_WORK, _LOG, from_json({k: v for k, v in receipt.items() if v}))
@@ -164,7 +159,7 @@ def receipt_of(replica: Replica, task_id: WorknodeId) -> Receipt | None:
 
 
 def _forge_tree(replica: Replica, task_id: WorknodeId) -> str | None:
-    return text_in(mapping_at(replica, task_id, LANDED).get(FORGE_TREE))
+    return text_in(history_of(replica.store, task_id).landing.get(FORGE_TREE))
 
 
 def landing_status(replica: Replica, task_id: WorknodeId) -> LandingStatus | None:

@@ -8,10 +8,12 @@ from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from crdt.cells import REGISTER
 from mesh.core.errors import UsageError
 from mesh.core.writes import SetRegister, Write
 from mesh.features.tasks.change import CHANGE
 from mesh.worknode.delivery import LAND, LANDED
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.text import Json, from_json, id_text, to_json
 
@@ -108,6 +110,8 @@ def is_same_repository(first: str | None, second: str | None) -> bool:
 
 def target_of(replica: Readable, task_id: WorknodeId) -> Target | None:
     stored = mapping_at(replica, task_id, LAND)
+    if stored and (delivery := history_of(replica.store, task_id).current) and delivery.target:
+        stored = delivery.target
     if (branch := text_in(stored.get("branch"))) is None:
         return None
     number, protect = stored.get("round"), stored.get("protect")
@@ -159,9 +163,11 @@ def describe(landing: Landing) -> str:
 
 def landing_of(replica: Readable, task_id: WorknodeId) -> Landing | None:
     """Return the record of the task's merge; None if it is unmerged or was reopened since."""
-    stored = mapping_at(replica, task_id, LANDED)
+    if replica.store.cell(task_id, (NS_PLAIN, LANDED, REGISTER)) is None:
+        return None
+    stored = history_of(replica.store, task_id).landing
     branch, commit = text_in(stored.get("branch")), commit_in(stored.get("commit"))
-    if branch is None or commit is None or replica.store.task_state(task_id).result is None:
+    if branch is None or commit is None:
         return None
     merged, term = commit_in(stored.get("merged")), text_in(stored.get("term"))
     return {"branch": branch, "commit": commit, "merged": merged, "term": term}

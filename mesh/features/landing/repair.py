@@ -12,7 +12,7 @@ from typing import Final
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
-from mesh.features.agents.claim_views import current_delivery
+from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.landing.marked_tasks import MarkedTasks
 from mesh.features.landing.records import commit_in, target_of
 from mesh.features.tasks.eligibility import REPAIR, REPOSITORY
@@ -20,12 +20,12 @@ from mesh.operations.args import LandingTargetRecordArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.view import kind_of
 
 REPAIRS: Final = "repairs"
@@ -89,7 +89,7 @@ def create_writes(context: Context, args: LandingTargetRecordArgs, *, is_new: bo
     key = f"repair {args['commit']}".encode()
     task = worknode_id(parent, CLASS_SHARED, key)
     if replica.store.exists(task):
-        return [SetRegister(task, *STATUS, "pending")]
+        return [status_write(task, "pending")]
     output = "\n".join(f"    {line}" for line in (args["output"] or "(none)").splitlines())
     description = _DESCRIPTION.format_map({**args, "output": output})
     if waiting := _waiting(context, repository, branch):
@@ -130,7 +130,8 @@ def _waiting(context: Context, repository: str, branch: str) -> list[str]:
 def cancel_writes(context: Context, repository: str, branch: str) -> list[Write]:
     """Return the writes that cancel the repair tasks which landers have created."""
     return [
-        SetRegister(task, *STATUS, "cancelled")
+        write
         for task in _open_repairs(context, repository, branch)
         if read_fields(context.node.replica, task).register(NS_PLAIN, REPAIR)
+        for write in writer_for(context, task).dropped()
     ]

@@ -7,12 +7,22 @@ from typing import TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
-from mesh.features.landing.records import commit_in, landing_of, mapping_at, text_in, texts_in
+from mesh.features.landing.pull_requests import RECORD
+from mesh.features.landing.records import (
+    FORGE_TREE,
+    commit_in,
+    landing_of,
+    mapping_at,
+    text_in,
+    texts_in,
+)
+from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.eligibility import REVERT
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import LANDED
+from mesh.worknode.delivery import LAND
+from mesh.worknode.lifecycle.history import history_of, landing_in
 from mesh.worknode.reading import read_fields
-from mesh.worknode.text import node_of
+from mesh.worknode.text import Json, node_of
 
 
 class Original(TypedDict):
@@ -43,6 +53,8 @@ class Reverted(TypedDict):
 
     commit: str
     delivered: str | None
+    #: The commits that then took back its earlier landings, in their order on the target.
+    after: list[str]
 
 
 def original_of(replica: Replica, revert: WorknodeId) -> Original | None:
@@ -65,15 +77,45 @@ def original_of(replica: Replica, revert: WorknodeId) -> Original | None:
     }
 
 
-def latest_revert(replica: Replica, task: WorknodeId) -> tuple[WorknodeId, Original] | None:
-    """Return the revert of a task's latest landing, in whatever stage. The task depends on it."""
-    if (landed := mapping_at(replica, task, LANDED).get("commit")) is None:
-        return None
+def merges_of(replica: Replica, task: WorknodeId) -> list[dict[str, Json]]:
+    """Return what a revert would record of each landing that changed something, latest first."""
+    history, found = history_of(replica.store, task), list[dict[str, Json]]()
+    for fact in reversed(history.landings):
+        landing, named = landing_in(fact), history.deliveries.get(fact.about)
+        if not (commit_in(landing.get("commit")) and commit_in(landing.get("merged"))):
+            continue
+        pull, change = fact.data, mapping_at(replica, task, CHANGE)
+        target = named.target if named else mapping_at(replica, task, LAND)
+        number = target.get("round", 0) if isinstance(target, dict) else 0
+        if fact.is_legacy:
+            stored = mapping_at(replica, task, RECORD)
+            pull = stored if stored.get("round") == number else {"number": stored.get("number", 0)}
+        pushed = (it for it in history.deliveries.values() if it.commit == landing["merged"])
+        if (delivery := next(pushed, named)) and delivery.document.get("bases"):
+            change = delivery.document
+        record = {name: landing.get(name) for name in ("commit", "merged", "branch")}
+        record |= {"round": number, "delivered": change.get("commit")}
+        record["bases"] = change.get("bases") or [change.get("base")]
+        if FORGE_TREE in landing:
+            record |= {"pull_request": pull.get("number", 0), "carrier": pull.get("carrier")}
+        found.append(record)
+    return found
+
+
+def reverts_of(replica: Replica, task: WorknodeId) -> dict[str, tuple[WorknodeId, Original]]:
+    """Return the reverts that a task depends on, in whatever stage, by the commit that landed."""
     needs = map(node_of, read_fields(replica, task).members(NS_PLAIN, "depends_on", SET))
-    for other in sorted(filter(replica.store.exists, filter(None, needs))):
-        if (original := original_of(replica, other)) and original["commit"] == landed:
-            return other, original
-    return None
+    others = sorted(filter(replica.store.exists, filter(None, needs)), reverse=True)
+    return {it["commit"]: (other, it) for other in others if (it := original_of(replica, other))}
+
+
+def latest_revert(replica: Replica, task: WorknodeId) -> tuple[WorknodeId, Original] | None:
+    """Return the revert of a task's latest merge, unless the task has landed since."""
+    history = history_of(replica.store, task)
+    if not history.landings or (history.landing and not history.landing.get("merged")):
+        return None
+    merges = merges_of(replica, task)
+    return reverts_of(replica, task).get(merges[0]["commit"]) if merges else None
 
 
 def reverted(replica: Replica, task: WorknodeId) -> Reverted | None:
@@ -82,4 +124,10 @@ def reverted(replica: Replica, task: WorknodeId) -> Reverted | None:
     landing = found and landing_of(replica, found[0])
     if not found or not landing or not landing["merged"]:
         return None
-    return {"commit": landing["commit"], "delivered": found[1]["delivered"]}
+    reverts = reverts_of(replica, task)
+    earlier = filter(None, (reverts.get(it["commit"]) for it in merges_of(replica, task)[1:]))
+    # Those that were asked for together wait for each other.
+    together = (it for it, _ in earlier if found[1]["commit"] in reverts_of(replica, it))
+    landings = filter(None, (landing_of(replica, it) for it in together))
+    after = [it["commit"] for it in landings if it["merged"]]
+    return {"commit": landing["commit"], "delivered": found[1]["delivered"], "after": after}

@@ -1,8 +1,9 @@
 """
 Reverts: `mesh reopen --revert`, and the list of those whose commit a lander has yet to make.
 
-A revert is a task beside the reopened one, which waits for it. A lander delivers its first commit.
-From then on it is like any delivery: it passes gates and the check, or returns to an agent.
+Each landing of the reopened task gets a revert: a task beside it, which it waits for. The latest
+landing goes first. A lander delivers a revert's first commit. From then on it is like any delivery:
+it passes gates and the check, or returns to an agent.
 """
 
 from __future__ import annotations
@@ -11,8 +12,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
-from capability.ops import NS_PLAIN, NS_PLAN
+from capability.ops import NS_PLAIN
 from capability.permissions import PLAN
+from crdt.cells import SET
 from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
@@ -21,23 +23,29 @@ from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
     is_lease_expired,
+    writer_for,
 )
 from mesh.features.landing.marked_tasks import MarkedTasks
-from mesh.features.landing.pull_requests import RECORD
 from mesh.features.landing.records import (
+    COMMITS,
     FORGE_TREE,
     Target,
     change_of,
-    commit_in,
     is_same_repository,
     mapping_at,
     target_of,
     target_write,
 )
-from mesh.features.landing.revert_records import Original, latest_revert, original_of, reverted
+from mesh.features.landing.revert_records import (
+    Original,
+    merges_of,
+    original_of,
+    reverted,
+    reverts_of,
+)
 from mesh.features.landing.role import VIA_MESH
 from mesh.features.policy.authorship import source_write
-from mesh.features.policy.gates import gates_of
+from mesh.features.policy.gates import copied_gates, gates_of
 from mesh.features.tasks import shortcuts
 from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
 from mesh.features.tasks.stacking import layers_of
@@ -46,14 +54,16 @@ from mesh.operations.args import LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LANDED
-from mesh.worknode.gates import PREFIX, lineage
+from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.obstacles import SEARCH_MAX
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
-from mesh.worknode.text import from_json, id_bytes, id_text, node_value
+from mesh.worknode.text import Json, from_json, id_bytes, id_text, node_value
 from mesh.worknode.view import WorknodeSummary
 
 #: Of the dependants in a revert's description, and of the reason in its commit. Guesses.
@@ -77,6 +87,8 @@ class Reopened(WorknodeSummary):
     """A task that was reopened with `--revert`, and the one that takes its change back."""
 
     revert: WorknodeRef
+    #: Those of its earlier landings, in the order in which they follow.
+    earlier_reverts: list[WorknodeRef]
     dependants: list[Dependant]
 
 
@@ -97,11 +109,10 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
     if not args["revert"]:
         return await shortcuts.reopen(context, args)
     dependants = list(_dependants(context, task))
-    if found := latest_revert(replica, task):
-        revert, writes = found[0], _retry_writes(context, task, found[0])
-    else:
+    reverts, writes = _reverts(context, task, args["reason"], dependants)
+    revert = reverts[0]
+    if not replica.store.exists(revert):
         _require_own_landing(context, task)
-        revert, writes = _creation(context, task, args["reason"], dependants)
         for other in (it for it in dependants if _landed_together(replica, it, task)):
             context.warn(
                 f"{short_id(replica, other)} landed in its pull request, and is reopened too"
@@ -111,13 +122,17 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
     if writes:
         _require_idle(context, task)
         await context.submit([*writes, *shortcuts.reopen_writes(context, task, args["reason"])])
-        await _order(context, task, revert, dependants)
+        for each in reverts:
+            await _order(context, task, each, dependants)
+    else:
+        context.warn(f"{short_id(replica, task)} is already being reverted")
     node, now_ms = context.node, context.node.now().wall_ms
     if obstacle := node.tasks.held_back(revert, now_ms):
         context.warn(f"the revert {describe_obstacle(node.replica, obstacle)}")
     return {
         **context.response(task),
         "revert": reference(node.replica, revert),
+        "earlier_reverts": [reference(node.replica, other) for other in reverts[1:]],
         "dependants": [
             {**reference(node.replica, other), "stage": node.tasks.stage(other, now_ms)}
             for other in dependants
@@ -154,49 +169,68 @@ def _require_idle(context: Context, task: WorknodeId) -> None:
         )
 
 
-def _retry_writes(context: Context, task: WorknodeId, revert: WorknodeId) -> list[Write]:
-    """Return the writes that start a revert again that was given up; none if it is under way."""
-    replica = context.node.replica
-    short, own = short_id(replica, task), short_id(replica, revert)
-    stage = context.node.tasks.stage(revert, context.node.now().wall_ms)
-    if stage is Stage.DONE:
-        raise Precondition(
-            f"the change of task {short} has already been reverted, by task {own}",
-            hint=f"see: mesh diff {own}",
-        )
-    if stage in {Stage.CANCELLED, Stage.FAILED}:
-        return [SetRegister(revert, *STATUS, "pending")]
-    context.warn(f"{short} is already being reverted")
-    return []
-
-
-def _creation(
+def _reverts(
     context: Context, task: WorknodeId, reason: str | None, dependants: list[WorknodeId]
-) -> tuple[WorknodeId, list[Write]]:
-    """Return the id of a new revert of the latest landing of *task*, and its writes."""
+) -> tuple[list[WorknodeId], list[Write]]:
+    """Return the reverts that have yet to land, and the writes that create or restart them."""
     replica, short = context.node.replica, short_id(context.node.replica, task)
-    landed, target = mapping_at(replica, task, LANDED), target_of(replica, task)
-    commit, change = commit_in(landed.get("commit")), change_of(replica, task)
-    if commit is None or target is None or not commit_in(landed.get("merged")):
-        why = "changed nothing when it landed" if commit else "has not landed"
+    merges, known = merges_of(replica, task), reverts_of(replica, task)
+    if not merges or (target := target_of(replica, task)) is None:
+        has_landed = history_of(replica.store, task).landings
+        why = "changed nothing when it landed" if has_landed else "has not landed"
         raise Precondition(
             f"{short} {why}, so there is nothing to revert",
             hint=f"only work that was merged with --land can be; see: mesh show {short}",
         )
-    stored = mapping_at(replica, task, RECORD)
-    if FORGE_TREE in landed and stored.get("round") == target["round"] and "carrier" in stored:
+    reverts, writes = list[WorknodeId](), list[Write]()
+    for merge in merges:
+        if merge["commit"] in known:
+            revert = known[merge["commit"]][0]
+            stage = context.node.tasks.stage(revert, context.node.now().wall_ms)
+            if stage is Stage.DONE:
+                continue
+            own = [status_write(revert, "pending")] * (stage in {Stage.CANCELLED, Stage.FAILED})
+        else:
+            revert, own = _creation(
+                context, task, target, merge, reason=reason, dependants=dependants
+            )
+        if own:
+            own += [AddToSet(revert, NS_PLAIN, "depends_on", node_value(it)) for it in reverts]
+        reverts, writes = [*reverts, revert], writes + own
+    if not reverts:
+        last = short_id(replica, revert)
         raise Precondition(
-            f"{short} landed inside the pull request of {stored['carrier']}, not by itself",
-            hint=f"revert both: mesh reopen {stored['carrier']} --revert",
+            f"the change of task {short} has already been reverted, by task {last}",
+            hint=f"see: mesh diff {last}",
+        )
+    covered = {commit[:12] for commit in (*known, *(merge["commit"] for merge in merges))}
+    for line in map(str, read_fields(replica, task).members(NS_PLAIN, COMMITS, SET)):
+        if line[12:].startswith(" landed on ") and line[:12] not in covered:
+            context.warn(f"{line} by an older version, and stays: git revert -m 1 {line[:12]}")
+    return reverts, writes
+
+
+def _creation(
+    context: Context,
+    task: WorknodeId,
+    target: Target,
+    merge: dict[str, Json],
+    *,
+    reason: str | None,
+    dependants: list[WorknodeId],
+) -> tuple[WorknodeId, list[Write]]:
+    """Return the id of a new revert of one landing of *task*, and its writes."""
+    replica, short = context.node.replica, short_id(context.node.replica, task)
+    record, commit = {**merge, "task": id_text(task)}, merge["commit"]
+    if carrier := record.pop("carrier", None):
+        raise Precondition(
+            f"{short} landed inside the pull request of {carrier}, not by itself",
+            hint=f"revert both: mesh reopen {carrier} --revert",
         )
     # Those who ask on both sides of a partition create the same task.
     parent = lineage(replica.store, task)[1]
     key = f"revert {id_text(task)} {commit[:20]}".encode()
-    revert, branch = worknode_id(parent, CLASS_SHARED, key), str(landed.get("branch"))
-    number = stored.get("number", 0) if FORGE_TREE in landed else None
-    record = {"task": id_text(task), "commit": commit, "merged": landed["merged"]}
-    record |= {"round": target["round"], "pull_request": number}
-    record |= {"delivered": change and change["commit"], "bases": change and change["bases"]}
+    revert, branch = worknode_id(parent, CLASS_SHARED, key), str(record.pop("branch"))
     text = [_DESCRIPTION.format(short=short, branch=branch, commit=commit)]
     if reason:
         record["reason"] = reason[:_REASON_CHARACTERS_MAX]
@@ -213,7 +247,7 @@ def _creation(
     return revert, [
         Create(parent, "task", shared_key=key),
         *(SetRegister(revert, NS_PLAIN, name, from_json(it)) for name, it in fields.items()),
-        SetRegister(revert, *STATUS, "pending"),
+        *writer_for(context, revert).created(),
         target_write(revert, {**target, "branch": branch, "round": 0, "check": None}),
         source_write(revert, task),
         *_gate_writes(context, task, revert),
@@ -224,18 +258,13 @@ def _creation(
 
 def _gate_writes(context: Context, task: WorknodeId, revert: WorknodeId) -> Iterator[Write]:
     """Give the revert those gates of *task* that it would not have as its sibling."""
-    names: list[str] = []
-    for gate in gates_of(context, task):
-        if gate.defined_on != task and not gate.rules.get("where"):
-            continue
-        if not permission_filter(context, PLAN)(lineage(context.node.replica.store, task)[1]):
-            raise Denied(
-                f"the revert must get the task's gate {gate.name}, which needs the permission PLAN",
-                hint="ask a member who has it to run this command",
-            )
-        names.append(f"{gate.name}-{len(names)}" if gate.name in names else gate.name)
-        rules = {name: rule for name, rule in gate.rules.items() if name != "where"}
-        yield SetRegister(revert, NS_PLAN, f"{PREFIX}{names[-1]}", from_json(rules))
+    gates = [it for it in gates_of(context, task) if it.defined_on == task or it.rules.get("where")]
+    if gates and not permission_filter(context, PLAN)(lineage(context.node.replica.store, task)[1]):
+        raise Denied(
+            f"the revert must get the task's gate {gates[0].name}, which needs the permission PLAN",
+            hint="ask a member who has it to run this command",
+        )
+    return copied_gates(gates, revert)
 
 
 def _dependants(context: Context, task: WorknodeId) -> Iterator[WorknodeId]:

@@ -19,8 +19,8 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.classes import frozen
 from mesh.core.errors import Conflict
-from mesh.core.writes import AddToSet, RemoveFromSet, SetRegister, Write
-from mesh.features.agents.claim_views import WorkView, work_view
+from mesh.core.writes import RemoveFromSet, SetRegister, Write
+from mesh.features.agents.claim_views import WorkView, work_view, writer_for
 from mesh.features.agents.principals import node_of
 from mesh.features.index.subtrees import TASKS, descendants
 from mesh.features.landing.old_bundles import delete_orphans, delete_superseded
@@ -29,7 +29,6 @@ from mesh.features.landing.records import (
     commit_in,
     describe,
     landing_of,
-    mapping_at,
     require_commit,
     target_of,
     text_in,
@@ -45,12 +44,11 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
-from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LANDED
 from mesh.worknode.folders import folder_named, folder_writes
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
 from mesh.worknode.text import Json, from_json, id_text
 
 VIA_MESH: Final = "mesh"
@@ -315,22 +313,14 @@ async def reopen(context: Context, args: LandingReopenArgs) -> WorkView:
     replica = context.node.replica
     task_id = resolve(replica, args["node"])
     landing, target = landing_of(replica, task_id), target_of(replica, task_id)
-    delivery = read_fields(replica, task_id).register(NS_PLAIN, DELIVERED)
-    attempt = mapping_at(replica, task_id, DELIVERED).get("attempt")
-    if landing is None or target is None or not attempt or landing["commit"] != args["commit"]:
+    delivery = history_of(replica.store, task_id).latest
+    if landing is None or target is None or not delivery or landing["commit"] != args["commit"]:
         short = short_id(replica, task_id)
         raise Conflict(
             f"cannot requeue task {short}: it was not merged as commit {args['commit'][:12]}",
             hint=f"see its merge commit: mesh diff {short}",
         )
     Role(context, target["repository"] or "", landing["branch"]).require()
-    await context.submit(
-        [
-            SetRegister(task_id, *STATUS, "in_progress"),
-            SetRegister(task_id, NS_PLAIN, LANDED, None),
-            RemoveFromSet(task_id, NS_PLAIN, COMMITS, describe(landing)),
-            SetRegister(task_id, NS_PLAIN, DELIVERED, delivery),
-            AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, from_json(attempt)),
-        ]
-    )
+    unlisted = RemoveFromSet(task_id, NS_PLAIN, COMMITS, describe(landing))
+    await context.submit([*writer_for(context, task_id).unlanded(delivery), unlisted])
     return work_view(context, task_id)

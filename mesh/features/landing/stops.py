@@ -16,31 +16,27 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict
-from mesh.core.writes import AddToSet, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, current_delivery
+from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import Caller, current_delivery, writer_for
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import Where, latest_ended
 from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.receipts import receipts_of
-from mesh.features.landing.records import Target, target_of
+from mesh.features.landing.records import Landing
 from mesh.features.policy.objections import Objection, is_approved_by_person, objections_to
-from mesh.features.tasks.review import check_writes, release_delivery
+from mesh.features.tasks.review import accept_delivery, check_writes, release_delivery
 from mesh.operations.args import LandingHoldArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import (
-    ATTESTED,
-    DELIVERED_ATTEMPTS,
-    HOLD,
-    REVIEWED,
-    Delivery,
-)
+from mesh.worknode.delivery import ATTESTED, QUESTION, REVIEWED
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import from_json
+from mesh.worknode.text import Json
 
 #: Files that a hold names, and the characters of each, so that it fits in one field.
 HELD_FILES_MAX: Final = 20
@@ -81,13 +77,12 @@ async def _hold(
     needs = sorted({name for objection in objections for name in objection.needs})
     earlier = delivery.hold.keys if delivery.hold else ()
     hold = {
-        "delivered": delivery.document,
         "needs": needs,
         "keys": [*earlier, *(objection.key for objection in objections)],
         "reason": "; ".join(objection.reason for objection in objections),
         "files": [path[:_PATH_CHARACTERS_MAX] for path in files[:HELD_FILES_MAX]],
     }
-    writes: list[Write] = [SetRegister(task_id, NS_PLAIN, HOLD, from_json(hold))]
+    writes = writer_for(context, task_id).held(delivery, hold)
     if ATTESTED in needs:
         writes += check_writes(context, task_id, delivery.attempt)
     holder = replica.store.task_state(task_id).holder
@@ -108,8 +103,8 @@ async def hold(context: Context, args: LandingHoldArgs) -> Held:
         or args["commit"] not in {None, delivery.document.get("commit")}
     ):
         raise not_landing(context, task_id)
-    record, key = node.replica.store.worknodes[task_id], f"patch {args['patch'] or 'as delivered'}"
-    if is_approved_by_person(record, delivery, after=args["patch"] and key):
+    key = f"patch {args['patch'] or 'as delivered'}"
+    if is_approved_by_person(delivery, after=args["patch"] and key):
         return {"is_held": False}
     objection = Objection(key, (REVIEWED,), args["reason"])
     await _hold(context, task_id, delivery, [objection], args["files"])
@@ -126,36 +121,52 @@ async def with_receipts(context: Context) -> list[WorknodeId]:
     return [task for task in stopped if receipts_of(node.replica, task)]
 
 
-async def admit_pushed(context: Context, task_id: WorknodeId, commit: str) -> Target:
+def pushed_delivery(context: Context, task_id: WorknodeId, landing: Landing) -> Delivery:
     """
-    Prepare to record that a delivery is on its target, and return the target.
+    Return the delivery that a lander reports to be on its target.
 
-    If the delivery has been stopped, the caller must have claimed it for landing before that, or
-    *commit* must have a receipt. Raises Conflict otherwise.
+    If it has been stopped, the caller must have claimed it for landing before that, or the landing
+    must have a receipt. Raises Conflict otherwise.
     """
-    node, replica = context.node, context.node.replica
-    target, delivery = target_of(replica, task_id), current_delivery(replica, task_id)
-    state = replica.store.task_state(task_id)
-    if target is None or delivery is None or state.status == COMPLETED:
+    node, history = context.node, history_of(context.node.replica.store, task_id)
+    receipts = [
+        it for it in receipts_of(node.replica, task_id) if it["commit"] == landing["commit"]
+    ]
+    commits = filter(None, (landing["merged"], *(it["delivered"] for it in receipts)))
+    delivery = next(filter(None, map(history.approved_delivery, commits)), history.current)
+    if delivery is None or history.completion or history.state.status == COMPLETED:
         raise not_landing(context, task_id)
-    if node.tasks.stage(task_id, node.now().wall_ms) is Stage.LANDING:
-        return target
-    has_claimed = any(
+    has_claimed = delivery is history.current and any(
         author == node.node_key and claim.hlc > delivery.hlc
-        for (author, _), claim in state.claims.items()
+        for (author, _), claim in history.state.claims.items()
     )
-    has_receipt = any(receipt["commit"] == commit for receipt in receipts_of(replica, task_id))
-    if not (has_claimed or has_receipt) or delivery.missing_as_delivered:
+    is_landing = node.tasks.stage(task_id, node.now().wall_ms) is Stage.LANDING
+    if not (is_landing or has_claimed or receipts) or delivery.missing_as_delivered:
         raise not_landing(context, task_id)
-    if state.is_ended:
-        # An ended task cannot be claimed. Delivering it again leaves the cancellation standing.
-        await context.submit(
-            [
-                SetRegister(task_id, *STATUS, "in_progress"),
-                AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, delivery.attempt),
-            ]
-        )
-    return target
+    return delivery
+
+
+async def record_landing(
+    context: Context,
+    task_id: WorknodeId,
+    document: Json,
+    landing: Json,
+    *more: Write,
+    **notes: Json,
+) -> None:
+    """Complete a task by the landing of the delivery *document*, even if that has been stopped."""
+    writer = writer_for(context, task_id)
+    state, current = writer.history.state, writer.history.current
+    is_stopped = state.is_ended or state.status == "blocked" or current is None
+    if is_stopped and state.holder is None:
+        # An ended task cannot be claimed.
+        answered = SetRegister(task_id, NS_PLAIN, QUESTION, None)
+        await context.submit([*writer.restored(document), answered])
+    named = (it for it in writer.history.deliveries.values() if it.document == document)
+    delivery = next(named, current)
+    lifted = marker_writes(writer.store, task_id, OF_REVERT, is_wanted=False)
+    landed = writer.landed(delivery, landing, **notes)
+    await accept_delivery(context, task_id, *more, *lifted, *landed, delivery=delivery)
 
 
 def not_landing(context: Context, task_id: WorknodeId) -> Conflict:

@@ -14,11 +14,11 @@ from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN, NS_PLAN
 from capability.permissions import COMMENT
 from capability.values import Value
-from crdt.cells import REGISTER, CellKey, DotCell, RegisterCell
+from crdt.cells import REGISTER, CellKey, DotCell, RegisterCell, dot_entry
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, Append, Create, SetRegister, Write
 from mesh.features.agents.authority import is_agent, permission_filter
-from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.memory.handlers import tasks_claimed_by
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -84,6 +84,7 @@ def texts_of(replica: Replica, item: WorknodeId, *, is_context: bool) -> Iterato
             yield Text(what, replica.author_of(cell.dot), source, cell.hlc, cell.value)
         for dot, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
             yield Text(what, replica.author_of(dot), _comment_author(value), hlc, value)
+    yield from () if is_context else _mirrored_delivery(replica, item)
     for hlc, signer, login in () if is_context else log(replica, item, NS_COMMENT, _REVIEWERS):
         yield Text("review", signer, str(to_json(login)), hlc, login)
     for step in () if is_context else record.steps:
@@ -94,6 +95,14 @@ def texts_of(replica: Replica, item: WorknodeId, *, is_context: bool) -> Iterato
             body = read_fields(replica, document).cells.values() if document else ()
             for part in (cell for cell in body if isinstance(cell, RegisterCell) and cell.value):
                 yield Text("result", replica.author_of(part.dot), None, part.hlc, part.value)
+
+
+def _mirrored_delivery(replica: Replica, item: WorknodeId) -> Iterator[Text]:
+    """Yield the current delivery, if the register that shows it is from another entry."""
+    delivery = current_delivery(replica, item)
+    mirror = replica.store.cell(item, (NS_PLAIN, DELIVERED, REGISTER))
+    if delivery and dot_entry(delivery.dot) != dot_entry(getattr(mirror, "dot", 0)):
+        yield Text(DELIVERED, delivery.fact.author, None, delivery.hlc, delivery.fact.about)
 
 
 def _is_text(key: CellKey, *, is_context: bool) -> bool:

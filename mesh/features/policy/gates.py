@@ -8,7 +8,7 @@ neither change a gate nor approve a result.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypedDict
 
 import trio
@@ -24,9 +24,10 @@ from mesh.features.query.listing import parse_context
 from mesh.operations.args import GateAddArgs, GateListArgs, GateRemoveArgs
 from mesh.operations.context import Context
 from mesh.worknode.approval import verdicts_required_by
-from mesh.worknode.delivery import OVERRIDE, Delivery, Verdict, verdict_on
+from mesh.worknode.delivery import OVERRIDE, Verdict
 from mesh.worknode.gates import PREFIX, Gate, GateRules, checked_task, gates_at, gates_over
-from mesh.worknode.goals import is_done_by_subtasks
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
@@ -112,12 +113,11 @@ def required_verdicts(gates: Iterable[Gate]) -> set[Verdict]:
 
 def missing_verdicts(context: Context, task_id: WorknodeId, delivery: Delivery) -> set[Verdict]:
     """Return the approvals (automated or human) that a task's delivery still needs."""
-    record = context.node.replica.store.worknodes[task_id]
-    if "needs" in delivery.document or verdict_on(record, OVERRIDE, delivery.document):
+    if "needs" in delivery.document or OVERRIDE in delivery.approvals:
         return set(delivery.missing)
     # Version 0.1.0 delivers without knowing of human gates.
     required = required_verdicts(gates_of(context, task_id))
-    return {name for name in required if not verdict_on(record, name, delivery.document)}
+    return {name for name in required if name not in delivery.approvals}
 
 
 def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
@@ -128,6 +128,17 @@ def is_own_delivery(context: Context, task_id: WorknodeId) -> bool:
         return False
     claim = replica.store.task_state(task_id).claims.get((caller.author, delivery.attempt))
     return claim is not None and caller.has_made(replica, claim)
+
+
+def copied_gates(
+    gates: Iterable[Gate], task: WorknodeId, *, taken: Iterable[str] = ()
+) -> Iterator[Write]:
+    """Yield the writes that put *gates* on a task unconditionally, under names not *taken*."""
+    names = list(taken)
+    for gate in gates:
+        names.append(f"{gate.name}-{len(names)}" if gate.name in names else gate.name)
+        rules = {name: rule for name, rule in gate.rules.items() if name != "where"}
+        yield SetRegister(task, NS_PLAN, f"{PREFIX}{names[-1]}", from_json(rules))
 
 
 def guard_writes(context: Context, item: WorknodeId) -> list[Write]:
@@ -222,11 +233,10 @@ def _is_unattested(context: Context, task_id: WorknodeId) -> bool:
     row, delivery = context.node.tasks.row(task_id), current_delivery(replica, task_id)
     if row is not None and row.parked is not None:
         return True
-    record, document = replica.store.worknodes[task_id], delivery and delivery.document
-    if is_done_by_subtasks(record, has_result=replica.store.task_state(task_id).result is not None):
+    if history_of(replica.store, task_id).is_done_by_subtasks:
         return False
     required = required_verdicts(gates_of(context, task_id))
-    return not all(document and verdict_on(record, name, document) for name in required)
+    return not all(delivery and name in delivery.approvals for name in required)
 
 
 def _view(context: Context, gate: Gate) -> GateView:

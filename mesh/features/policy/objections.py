@@ -6,9 +6,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL
 from capability.permissions import CLAIM
-from crdt.cells import REGISTER, RegisterCell, dot_entry
+from crdt.cells import dot_entry
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.access.rights import has_lost_permission
@@ -18,9 +17,9 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.causality import has_seen
 from mesh.worknode.approval import verdicts_required_by
-from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Delivery, Verdict, verdict_on
+from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
 from mesh.worknode.gates import Gate
-from mesh.worknode.record import Worknode
+from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.stage import Stage
 
 _REVOKED: Final = "revoked"
@@ -35,14 +34,12 @@ class Objection:
     reason: str
 
 
-def is_approved_by_person(
-    record: Worknode, delivery: Delivery, *, after: str | None = None
-) -> bool:
+def is_approved_by_person(delivery: Delivery, *, after: str | None = None) -> bool:
     """Return whether a person approved a delivery; with *after*, since a hold with that key."""
     hold = delivery.hold
     if after is not None and (hold is None or hold.missing or after not in hold.keys):
         return False
-    return any(verdict_on(record, name, delivery.document) for name in (REVIEWED, OVERRIDE))
+    return any(name in delivery.approvals for name in (REVIEWED, OVERRIDE))
 
 
 def objections_to(context: Context, task_id: WorknodeId) -> Iterator[Objection]:
@@ -51,15 +48,14 @@ def objections_to(context: Context, task_id: WorknodeId) -> Iterator[Objection]:
     delivery = current_delivery(replica, task_id)
     if delivery is None or node.tasks.stage(task_id, node.now().wall_ms) is not Stage.LANDING:
         return
-    record = replica.store.worknodes[task_id]
     # A grant that has merely expired since, like that of a CI job, casts no doubt on the work.
     is_revoked = has_lost_permission(
         replica, dot_entry(delivery.dot), task_id, CLAIM, at_ms=milliseconds(delivery.hlc)
     )
-    if is_revoked and not is_approved_by_person(record, delivery, after=_REVOKED):
+    if is_revoked and not is_approved_by_person(delivery, after=_REVOKED):
         by = f"{delivery.document.get('by')!s:.100}"
         yield Objection(_REVOKED, (REVIEWED,), f"{by}, who delivered it, has been revoked")
-    if verdict_on(record, OVERRIDE, delivery.document):
+    if OVERRIDE in delivery.approvals:
         return
     for gate in gates_of(context, task_id):
         key = f"gate {gate.hlc}"
@@ -67,14 +63,13 @@ def objections_to(context: Context, task_id: WorknodeId) -> Iterator[Objection]:
         needs = tuple(
             name
             for name in verdicts_required_by(gate)
-            if not verdict_on(record, name, delivery.document)
-            or (name == ATTESTED and not is_rerun and not _validator_knew(replica, record, gate))
+            if name not in delivery.approvals
+            or (name == ATTESTED and not is_rerun and not _validator_knew(replica, delivery, gate))
         )
         if needs:
             yield Objection(key, needs, f"it was delivered without the new gate {gate.name}")
 
 
-def _validator_knew(replica: Replica, record: Worknode, gate: Gate) -> bool:
-    verdict = record.cells[NS_APPROVAL, ATTESTED, REGISTER]
-    assert isinstance(verdict, RegisterCell)
+def _validator_knew(replica: Replica, delivery: Delivery, gate: Gate) -> bool:
+    verdict = delivery.approvals[ATTESTED]
     return has_seen(replica.entry_store, dot_entry(verdict.dot), dot_entry(gate.dot))

@@ -15,12 +15,14 @@ from typing import Final
 
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
-from capability.permissions import APPROVE, PLAN
+from capability.permissions import APPROVE, PLAN, WRITE
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.limits import GROUP_OPS_MAX
 from mesh.core.workers import UNKNOWN_OUTCOME
 from mesh.core.writes import (
     AddToSet,
+    Append,
     Create,
     FinishTask,
     Move,
@@ -29,7 +31,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_agent, is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, is_check_due
 from mesh.features.agents.questions import questions_of
 from mesh.features.memory.handlers import caller_name
@@ -37,14 +39,10 @@ from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
-from mesh.worknode.delivery import (
-    DELIVERED,
-    DELIVERED_ATTEMPTS,
-    LAND,
-    LANDED,
-    OVERRIDE,
-)
+from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
 from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -65,8 +63,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     Refuse writes that would complete or release a task without meeting its requirements.
 
     A task may have to pass gates, obey plans, land, or be ended only by the agent that claimed it.
-    Returns audit records to add to the batch if an authorized person exempts tasks from gates or
-    plans.
+    Returns writes to add to the batch: its facts, and audit records if an authorized person exempts
+    tasks from gates or plans.
     """
     store = context.node.replica.store
     by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
@@ -75,14 +73,26 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             by_target[write.node].append(write)
     ended = {write.node for write in writes if isinstance(write, FinishTask)}
     records: list[Write] = []
+    facts: list[Write] = []
     for target, batch in by_target.items():
         if kind_of(store, target) in CLAIMABLE:
             _check_task(context, target, batch, ended)
             _check_rerun(context, target, batch)
+            facts += _facts(context, target, batch)
         _check_budgets(context, target, batch)
         if lifted := _lifted_rules(context, target, batch):
             records.append(_exemption(context, target, lifted))
-    return records
+    # An import may have filled its batch.
+    return records + facts[: max(0, GROUP_OPS_MAX - len(writes) - len(records))]
+
+
+def _facts(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> list[Write]:
+    """Return the facts for a result or a status in *batch*, if the caller may write them."""
+    facts = HistoryWriter(context.node.replica.store, context.node.node_key, task_id).explain(batch)
+    if not facts or is_restricted_to_fields(context):
+        return []
+    is_verdict = all(isinstance(it, Append) and it.ns == NS_APPROVAL for it in facts)
+    return facts if is_verdict or permission_filter(context, WRITE)(task_id) else []
 
 
 def _check_task(
@@ -187,6 +197,11 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
     # An agent that is told about overrides would use them.
     override = f", or skip it: mesh done {short} --override REASON"
     override = "" if is_agent(context) else override
+    if (NS_PLAIN, LANDED) in written:
+        # A hold or a return came too late to stop the push, and the landing must be on record.
+        deliveries = history_of(replica.store, task_id).deliveries.values()
+        if any("needs" in it.document and not it.missing_as_delivered for it in deliveries):
+            return
     if delivery is None:
         if _is_reviewed(context, task_id):
             raise Precondition(
@@ -195,9 +210,6 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
             )
         return
     missing = missing_verdicts(context, task_id, delivery)
-    if (NS_PLAIN, LANDED) in written and delivery.hold is not None:
-        # The hold came too late to stop the push, and the landing must be on record.
-        missing -= delivery.hold.missing - delivery.missing_as_delivered
     if {(NS_APPROVAL, verdict) for verdict in missing} - written:
         raise Precondition(
             f"task {short} is in review, and cannot be completed until it is approved",

@@ -36,7 +36,9 @@ _MESSAGE_CHARACTERS_MAX: Final = 1_000
 #: Waits in which nothing is wrong, and for which there is nothing to do.
 _ROUTINE: Final = frozenset({"checking", "queued"})
 _INCIDENTS: Final = {
-    "despite_cancellation": "landed despite cancellation",
+    "despite_cancellation": "finished or landed despite cancellation",
+    "despite_rejection": "finished or landed despite a person's rejection",
+    "despite_reopening": "finished or landed without knowing of a reopening",
     "check_failed": "pushed without a lander, and failed the check afterwards",
     "instructions_changed": "instructions changed: finished without a person's correction",
 }

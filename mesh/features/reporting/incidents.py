@@ -10,7 +10,7 @@ from functools import cache
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_COMMENT, NS_PLAIN
+from capability.ops import NS_COMMENT
 from crdt.classes import define, field
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for, index_of
@@ -19,19 +19,28 @@ from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
-from mesh.worknode.cancellation import CANCELLED
-from mesh.worknode.delivery import LANDED
+from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import is_archived
-from mesh.worknode.reading import log, read_fields
+from mesh.worknode.reading import log
 from mesh.worknode.store import Store
 from mesh.worknode.task_messages import task_messages
+from mesh.worknode.task_state import CANCELLED
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
 #: The latest completed tasks that are looked at.
 LOOKED_AT_MAX: Final = 2_000
-_CODES: Final = frozenset({"despite_cancellation", "check_failed", "instructions_changed"})
+_CODES: Final = frozenset(
+    {
+        "despite_cancellation",
+        "despite_rejection",
+        "despite_reopening",
+        "check_failed",
+        "instructions_changed",
+    }
+)
 _RECENT: Final = f"""
     SELECT id, parent FROM item
     WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
@@ -90,12 +99,13 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
 
 
 def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
-    landed_hlc = read_fields(replica, task).stamp(NS_PLAIN, LANDED)
-    if missed := missed_corrections(replica, task):
-        # Such a task may have no landing, and across a partition the correction may be the later.
-        result = replica.store.task_state(task).result
-        landed_hlc = max(landed_hlc, result.hlc if result else 0, missed[-1].hlc)
+    history = history_of(replica.store, task)
+    # Across a partition, what the work has missed may be later than its end.
+    missed = [it.hlc for it in missed_corrections(replica, task)]
+    missed += [it.hlc for it in overridden_decisions(replica.store, task).values()]
+    if history.completion is None or not (missed or history.landing):
+        return []
     comments = log(replica, task, NS_COMMENT, "comments")
-    if landed_hlc < 0 or (comments and comments[-1][0] > landed_hlc):
+    if comments and comments[-1][0] > max((history.completion.hlc, *missed)):
         return []
     return [flag for flag in outcome_of(replica, task)["flags"] if flag["code"] in _CODES]

@@ -21,7 +21,8 @@ from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
 from mesh.replica.replica import Replica
-from mesh.worknode.cancellation import is_landed_despite_cancellation
+from mesh.worknode.cancellation import overridden_decisions
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task_state import is_ok
 
 
@@ -40,6 +41,8 @@ class Flag(TypedDict):
 
     code: Literal[
         "despite_cancellation",
+        "despite_rejection",
+        "despite_reopening",
         "check_failed",
         "check_changed",
         "check_differs",
@@ -66,7 +69,7 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     if landing is None or status is None:
         return {
             "landing": None,
-            "flags": list(_run_flags(replica, task_id)),
+            "flags": [*_decision_flags(replica, task_id), *_run_flags(replica, task_id)],
             "pull_request": pull,
             "judgement": judged,
         }
@@ -83,7 +86,11 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     if receipt is None and status is LandingStatus.MERGED:
         # No receipt covers the forge's tree, but the last one still describes the task's change.
         receipt = next(reversed(receipts_of(replica, task_id)), None)
-    flags = [*_landing_flags(replica, task_id, receipt), *_run_flags(replica, task_id)]
+    flags = [
+        *_decision_flags(replica, task_id),
+        *_landing_flags(replica, task_id, receipt),
+        *_run_flags(replica, task_id),
+    ]
     return {"landing": view, "flags": flags, "pull_request": pull, "judgement": judged}
 
 
@@ -106,11 +113,20 @@ def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str
             assert_never(status)
 
 
+def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
+    overridden = overridden_decisions(replica.store, task_id)
+    verb = "landed" if history_of(replica.store, task_id).landing.get("merged") else "finished"
+    if "cancellation" in overridden:
+        yield {"code": "despite_cancellation", "message": f"{verb} despite cancellation"}
+    if "rejection" in overridden:
+        yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
+    if "reopening" in overridden:
+        yield {"code": "despite_reopening", "message": f"{verb} without knowing of a reopening"}
+
+
 def _landing_flags(
     replica: Replica, task_id: WorknodeId, receipt: Receipt | None
 ) -> Iterator[Flag]:
-    if is_landed_despite_cancellation(replica.store, task_id):
-        yield {"code": "despite_cancellation", "message": "landed despite cancellation"}
     if receipt is None:
         return
     if receipt["outcome"] == "failed":

@@ -13,6 +13,7 @@ from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
 from mesh.worknode.delivery import QUESTION
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
@@ -30,7 +31,7 @@ async def record_answer(context: Context, task: WorknodeId, text: str, *more: Wr
         *more,
     ]
     if is_waiting(context, task):
-        writes.append(SetRegister(task, *STATUS, "pending"))
+        writes.append(status_write(task, "pending"))
     await context.submit(writes)
     ended = [
         SetRegister(alert, *STATUS, "over")

@@ -8,51 +8,50 @@ subtask's list of files into a plan. `mesh.worknode.goals` describes what is sto
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import TRASH, WorknodeId
-from capability.ops import NS_PLAIN, NS_PLAN
-from capability.permissions import ARCHIVE, PLAN, WRITE
-from mesh.core.errors import Denied, Precondition
+from capability.ops import NS_PLAIN
+from capability.permissions import ARCHIVE, WRITE
+from mesh.core.errors import Precondition
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.authority import is_agent, permission_filter
-from mesh.features.agents.claim_views import current_delivery
+from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.memory.handlers import caller_name, comment_on
+from mesh.features.policy.gates import copied_gates
 from mesh.features.policy.plans import plan_at, plan_writes
-from mesh.features.tasks import file_requests, follow_ups, judgement
+from mesh.features.tasks import follow_ups, judgement
 from mesh.features.tasks.approvals import (
     FILES,
     PROPOSAL_PAUSE,
     is_unapproved,
+    may_decide,
     needs_approval,
     proposed_files,
     require_planner,
 )
 from mesh.features.tasks.proposal import DEPTH_MAX, InvalidProposal, Subtask, parse_proposal
-from mesh.features.tasks.replanning import open_subtasks, replanning_writes
+from mesh.features.tasks.replanning import open_subtasks, replaced_gates
+from mesh.features.tasks.rival_plans import running_plans
 from mesh.features.tree.batch import Step, compose_batch
 from mesh.node.node import Node
 from mesh.operations.args import BreakdownCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.gates import lineage
+from mesh.worknode.gates import gates_at, lineage
 from mesh.worknode.goals import (
     BREAKDOWN,
-    COMPLETED_BY,
-    DECISION,
-    decision_on,
     is_goal,
     is_judged,
     subtasks_in,
 )
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
-from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import from_json, id_text
@@ -139,11 +138,14 @@ def planning_of(context: Context, task: WorknodeId) -> Planning | None:
     record = context.node.replica.store.worknodes.get(task)
     if record is None or not is_goal(record):
         return None
-    decision = decision_on(record)
-    rejected = decision.subtasks if decision and decision.rejection else ()
+    decisions = history_of(context.node.replica.store, task).of(Kind.PLANNED)
+    # An approval from the other side of a partition does not answer a rejection.
+    last = (it.data for it in reversed(decisions) if not any(other.saw(it) for other in decisions))
+    decision = next((it for it in last if it.get("rejection")), None)
+    rejected = subtasks_in(decision)
     return {
         "may_nest": _may_nest(context.node.replica, task),
-        "rejection": decision.rejection if decision else None,
+        "rejection": str(decision["rejection"]) if decision else None,
         "rejected": _views(context, rejected),
         "judging": judgement.judging_of(context, task),
     }
@@ -238,9 +240,8 @@ def _decision_writes(
 ) -> Iterator[Write]:
     replica, subtasks = context.node.replica, proposed(context, goal)
     decision = {"subtasks": list(map(id_text, subtasks)), "by": by, "rejection": rejection}
-    yield SetRegister(goal, NS_PLAN, DECISION, from_json(decision))
-    # This ends the delivery without using an attempt. The goal then waits for its subtasks.
-    yield SetRegister(goal, *STATUS, "pending")
+    yield from writer_for(context, goal).planned(decision)
+    gates = replaced_gates(context, goal)
     for task in replica.store.siblings(goal):
         row, files = context.node.tasks.row(task), proposed_files(replica, task)
         if row is None or files is None or row.status in CLOSED:
@@ -249,12 +250,16 @@ def _decision_writes(
             if files and plan_at(replica, task, is_any=True) is None:
                 rules = {"phases": [{"name": _PHASE, "files": files}]}
                 yield from plan_writes(context, task, "Files of this subtask", rules, _PHASE)
+            own = [gate.name for gate in gates_at(replica.store, task)]
+            yield from copied_gates(gates, task, taken=own)
             yield SetRegister(task, NS_PLAIN, PAUSE, None)
-        elif task in subtasks or row.is_paused:
-            # Any other was proposed at the same time, on the other side of a partition.
-            yield SetRegister(task, *STATUS, "cancelled")
+        elif task in subtasks:
+            yield from writer_for(context, task).rejected()
             if permission_filter(context, ARCHIVE)(task):
                 yield Move(task, TRASH)
+        elif is_unapproved(replica, task):
+            # It was proposed at the same time, on the other side of a partition.
+            yield from writer_for(context, task).dropped(is_stray=True)
 
 
 def proposing_goal(context: Context, task: WorknodeId) -> WorknodeId | None:
@@ -291,7 +296,7 @@ def goal_obstacle(context: Context, task: WorknodeId, *, runs_agent: bool) -> Ob
     if below := open_subtasks(context.node, task):
         # Other tasks may start once these are delivered.
         return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below)
-    if _completion_writes(context.node, task):
+    if completion_writes(context.node, task):
         return Obstacle(WaitReason.ROLE, "is being completed, since its subtasks are done")
     if runs_agent or not is_agent(context):
         return None
@@ -302,11 +307,11 @@ def goal_obstacle(context: Context, task: WorknodeId, *, runs_agent: bool) -> Ob
 def is_settling(context: Context, task: WorknodeId) -> bool:
     """Return whether this node is about to complete the goal, which may unblock other tasks."""
     row = context.node.tasks.row(task)
-    is_due = row is not None and row.is_goal and _completion_writes(context.node, task)
+    is_due = row is not None and row.is_goal and completion_writes(context.node, task)
     return bool(is_due) and permission_filter(Context(context.node, True), WRITE)(task)
 
 
-def _completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
+def completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     """
     Return the writes that complete a goal whose subtasks have ended; else none.
 
@@ -315,70 +320,24 @@ def _completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
     judged goal is completed by its verdict.
     """
     replica, backlog = node.replica, node.tasks
-    decision = decision_on(replica.store.worknodes[goal])
-    if decision is None or decision.rejection is not None or is_judged(replica.store, goal):
+    history = history_of(replica.store, goal)
+    if not history.plans or is_judged(replica.store, goal) or history.has_ended_last_plan:
         return []
-    is_reopened = read_fields(replica, goal).register(NS_PLAIN, COMPLETED_BY) == decision.hlc
-    if is_reopened or open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
+    if open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
         return []
-    done = sum(bool(row and row.status == COMPLETED) for row in map(backlog.row, decision.subtasks))
+    subtasks = subtasks_in(running_plans(replica.store, goal)[-1].data)
+    done = sum(bool(row and row.status == COMPLETED) for row in map(backlog.row, subtasks))
     if not done:
         return []
-    reason = f"{done} of {len(decision.subtasks)} subtasks done"
-    reason += "" if done == len(decision.subtasks) else "; the others were cancelled"
-    return [
-        SetRegister(goal, NS_PLAIN, "close_reason", reason),
-        SetRegister(goal, NS_PLAIN, COMPLETED_BY, decision.hlc),
-        SetRegister(goal, *STATUS, COMPLETED),
-    ]
+    reason = f"{done} of {len(subtasks)} subtasks done"
+    reason += "" if done == len(subtasks) else "; the others were cancelled"
+    writer = writer_for(Context(node, is_running=True), goal)
+    return [SetRegister(goal, NS_PLAIN, "close_reason", reason), *writer.settled()]
 
 
-def _stray_writes(context: Context, goal: WorknodeId) -> list[Write]:
-    """
-    Return the writes that cancel the subtasks of a goal which nobody can approve.
-
-    They were proposed on the other side of a partition, and have arrived after the decision.
-    """
-    replica = context.node.replica
-    if current_delivery(replica, goal) is not None:
+def approval_writes(context: Context, goal: WorknodeId) -> list[Write]:
+    """Return the writes that approve a breakdown which needs no person, if this node may."""
+    is_due = proposed(context, goal) and not needs_approval(context.node.replica, goal)
+    if not is_due or not may_decide(context, goal):
         return []
-    decision = decision_on(replica.store.worknodes[goal])
-    return [
-        SetRegister(task, *STATUS, "cancelled")
-        for task in open_subtasks(context.node, goal)
-        if decision and task not in decision.subtasks and is_unapproved(replica, task)
-    ]
-
-
-async def settle_goals(node: Node) -> None:
-    """
-    Approve the proposals that need no person, and complete or hand back goals that have ended.
-
-    Each is left to other nodes if this one lacks the permission. Cost: O(open goals, and tasks that
-    wait for a review or an answer).
-    """
-    context = Context(node, is_running=True)
-    for goal in node.tasks.goals():
-        await judgement.update_marker(node, goal)
-        if proposed(context, goal) and not needs_approval(node.replica, goal):
-            needs, writes = PLAN | WRITE, list(_decision_writes(context, goal, node.name, None))
-        else:
-            needs, writes = (
-                WRITE,
-                _completion_writes(node, goal)
-                or _stray_writes(context, goal)
-                or replanning_writes(node, goal),
-            )
-        if writes and permission_filter(context, needs)(goal):
-            with suppress(Denied):
-                await node.submit(writes)
-    await follow_ups.settle(node)
-    await file_requests.settle(node)
-
-
-async def replan_after(node: Node, failed: WorknodeId) -> None:
-    """Hand a stalled goal to its planner at once, before a worker finds no work and stops."""
-    goal = node.replica.store.parent(failed)
-    if goal is not None and (row := node.tasks.row(goal)) is not None and row.is_goal:
-        await node.settled()
-        await settle_goals(node)
+    return list(_decision_writes(context, goal, context.node.name, None))

@@ -17,7 +17,8 @@ from mesh.features.policy.plans import plans_over
 from mesh.features.tasks import early_result
 from mesh.operations.args import DoneArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED, reopened_hlc
+from mesh.worknode.delivery import reopened_hlc
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, to_json
 
@@ -92,11 +93,9 @@ def _second(hlc: int) -> int:
 
 def _rejected_files(context: Context, task_id: WorknodeId) -> list[str]:
     """Return the files of the last delivery, unless the task was completed with it."""
-    state = context.node.replica.store.task_state(task_id)
-    delivered, reopened = _mapping(context, task_id, DELIVERED), reopened_hlc(state)
-    claims = (claim for claim in state.claims.values() if claim.hlc > reopened)
-    is_open = any(claim.attempt == delivered.get("attempt") for claim in claims)
-    return _texts(delivered.get("files")) if is_open else []
+    history = history_of(context.node.replica.store, task_id)
+    last = history.latest
+    return _texts(last.document.get("files")) if last and history.is_recent(last.fact) else []
 
 
 def _mapping(context: Context, task_id: WorknodeId, name: str) -> dict[str, Json]:

@@ -11,14 +11,15 @@ from mesh.core.workers import UNKNOWN_OUTCOME, ClaimState
 from mesh.core.writes import FinishTask, ReleaseTask, Write
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
 from mesh.features.tasks.reruns import INTERRUPTED, rerun_writes
+from mesh.node.node import Node
 from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
 from mesh.worknode import task_state
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
-from mesh.worknode.goals import is_met_in
-from mesh.worknode.names import is_archived, short_id
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -42,7 +43,18 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
     is_withdrawn = is_archived(replica.store, task) or stage is Stage.CANCELLED
     if is_withdrawn or state.status in task_state.ENDED - {"completed"}:
         return ClaimState.WITHDRAWN
-    return ClaimState.HELD if claim is state.holder else _ended_state(context, task, claim)
+    found = ClaimState.HELD if claim is state.holder else _ended_state(context, task, claim)
+    is_running = found in {ClaimState.HELD, ClaimState.RELEASED}
+    return ClaimState.WITHDRAWN if is_running and is_called_off(context.node, task) else found
+
+
+def is_called_off(node: Node, task: WorknodeId) -> bool:
+    """Whether a run is to stop, since a goal above it is cancelled. Exclusive tasks finish."""
+    store = node.replica.store
+    rows = filter(None, map(node.tasks.row, ancestors_of(store, task)))
+    if not any(row.is_goal and row.status == task_state.CANCELLED for row in rows):
+        return False
+    return not store.worknodes[task].is_exclusive and not current_delivery(node.replica, task)
 
 
 def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
@@ -60,7 +72,7 @@ def _ended_state(context: Context, task: WorknodeId, claim: Step) -> ClaimState:
     }
     delivered = read_fields(replica, task).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
     match state.outcomes[claim.at]:
-        case task_state.RELEASED if is_met_in(replica.store.worknodes[task], claim.attempt):
+        case task_state.RELEASED if history_of(replica.store, task).is_met_in(claim):
             return ClaimState.COMPLETED
         case task_state.RELEASED if claim.attempt in delivered:
             return ClaimState.DELIVERED
@@ -124,6 +136,6 @@ async def end_unfinished(
         await perform(context, OPERATIONS["ask"], question)
     elif is_run and failure is not None:
         write = FinishTask(task, ok=False, account=failure)
-        await context.node.submit([write], session=context.session)
+        await context.submit([write])
     else:
         await context.node.submit([ReleaseTask(task), *more], session=context.session)

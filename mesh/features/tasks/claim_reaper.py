@@ -28,15 +28,12 @@ from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, local_agent, process_of
-from mesh.features.policy.plan_alerts import end_plan_alerts
-from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
     end_unfinished,
     release_count,
 )
-from mesh.features.tasks.missed_checks import reopen_missed_checks
 from mesh.features.tasks.own_claims import ClaimWatch
 from mesh.features.tasks.refusals import RefusalIndex
 from mesh.features.tasks.reruns import CRASHED, rerun_writes
@@ -58,8 +55,6 @@ from mesh.worknode.text import id_text
 
 #: The reaper's period. A killed worker's task is offered again within twice this time.
 REAP_S: Final = 1.0
-#: How often missed checks are sought. Only a partition leaves any.
-MISSED_CHECKS_S: Final = 30.0
 #: How long an agent stays listed after its process has ended: a week. A guess.
 ENDED_S: Final = 604_800
 #: How often ended agents are archived and old attempt logs are deleted.
@@ -81,7 +76,6 @@ async def run_reaper(node: Node) -> None:
     """Periodically end the claims of dead local agents and archive them, until cancelled."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_repeat, node, _reap, REAP_S)
-        nursery.start_soon(_repeat, node, reopen_missed_checks, MISSED_CHECKS_S)
         nursery.start_soon(_repeat, node, archive_ended_agents, TIDY_S)
 
 
@@ -114,8 +108,6 @@ async def _reap(node: Node) -> None:
     node.services.get(RunningCommands).wake_changed(node.replica.store)
     node.services.get(RefusalIndex).refresh(node.replica.store, node.now().mono_ms)
     await release_dead_claims(node)
-    await settle_goals(node)
-    await end_plan_alerts(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
 

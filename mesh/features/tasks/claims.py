@@ -66,12 +66,12 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.offers import Choice
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
 from mesh.worknode.text import instant_value, parse_duration
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -475,7 +475,7 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         and not Caller.of(context).has_made(replica, holder)
     ):
         raise already_claimed_error(context, task_id)
-    free = SetRegister(task_id, *STATUS, "pending")
+    free = status_write(task_id, "pending")
     writes: list[Write] = [free if is_marked else ReleaseTask(task_id, by_right=args["force"])]
     writes += note_writes(context, task_id, args["note"])
     if args["later"]:

@@ -19,7 +19,7 @@ from mesh.features.agents.claim_views import (
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
 from mesh.features.policy.plans import LISTED_MAX, check_paths, plans_over
-from mesh.features.tasks import breakdown, early_result, judgement, reruns, steering
+from mesh.features.tasks import breakdown, early_result, judgement, reconciler, reruns, steering
 from mesh.features.tasks.change import Submitted, submitted
 from mesh.features.tasks.claims import (
     ClaimOptions,
@@ -37,7 +37,7 @@ from mesh.features.tasks.review import (
     deliver,
     deliver_breakdown,
     needs_delivery,
-    override_write,
+    override_writes,
 )
 from mesh.features.tasks.stacking import layers_of
 from mesh.operations.args import (
@@ -46,8 +46,8 @@ from mesh.operations.args import (
 )
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
-from mesh.worknode.delivery import DELIVERED_ATTEMPTS
-from mesh.worknode.gates import checked_task
+from mesh.worknode.delivery import DELIVERED_ATTEMPTS, reopened_hlc
+from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -220,13 +220,13 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
     This skips its gates, plans and landing.
     """
     replica = context.node.replica
-    record = override_write(context, task_id, reason)
+    record = override_writes(context, task_id, reason)
     if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
-        await context.submit([record])
+        await context.submit(record)
     elif current_delivery(replica, task_id) is not None:
-        await accept_delivery(context, task_id, record)
+        await accept_delivery(context, task_id, *record)
     else:
-        await _complete(context, task_id, text, None, record)
+        await _complete(context, task_id, text, None, *record)
 
 
 async def _deliver(
@@ -255,15 +255,15 @@ async def _end_run_on_goal(context: Context, goal: WorknodeId, args: DoneArgs) -
     await deliver_breakdown(
         context, goal, _claim_to_deliver(context, goal), result, ids, creations=writes
     )
-    await breakdown.settle_goals(context.node)
+    await reconciler.settle(context.node, goal)
 
 
 def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     """
     Return the caller's claim under which its work on a task is delivered.
 
-    A claim that has ended is accepted if nobody else has claimed the task, unless it failed or was
-    already used for a delivery. Raises Precondition or Conflict if there is no such claim.
+    A claim that has ended is accepted if nobody else has claimed the task, unless it failed, was
+    used for a delivery, or predates a reopening. Raises Precondition or Conflict if there is none.
     """
     replica = context.node.replica
     task_state, short = replica.store.task_state(task_id), short_id(replica, task_id)
@@ -279,7 +279,8 @@ def _claim_to_deliver(context: Context, task_id: WorknodeId) -> Step:
     if task_state.holder is not None:
         raise already_claimed_error(context, task_id)
     delivered = read_fields(replica, task_id).members(NS_PLAIN, DELIVERED_ATTEMPTS, SET)
-    if claim is None or claim.attempt in delivered or claim_outcome(task_state, claim) == FAILED:
+    is_spent = claim and (claim.attempt in delivered or claim.hlc < reopened_hlc(task_state))
+    if claim is None or is_spent or claim_outcome(task_state, claim) == FAILED:
         raise Precondition(
             f"the work on {short} must be reviewed or merged, so the task must be claimed before "
             "it is finished",
@@ -319,6 +320,7 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
         )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     await submit_as_agent(context, task_id, writes)
-    await breakdown.replan_after(context.node, task_id)
+    # A stalled goal goes to its planner at once, before the worker finds no work and stops.
+    await reconciler.settle(context.node, lineage(replica.store, task_id)[1])
     fixes = await known_fixes(context, args["reason"]) if args["reason"] else []
     return {**work_view(context, task_id), "known": fixes}

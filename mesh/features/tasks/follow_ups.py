@@ -19,10 +19,10 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.follow_ups import is_in_follow_up
 from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE, is_proposed
 from mesh.worknode.text import node_of
 
@@ -81,7 +81,7 @@ async def decide(context: Context, task: WorknodeId, rejection: str | None) -> N
         await context.submit(list(_approval_writes(replica, task)))
     else:
         comment = comment_on(context, task, f"Rejected the follow-up: {rejection}")
-        await context.submit([comment, SetRegister(task, *STATUS, "cancelled")])
+        await context.submit([comment, status_write(task, "cancelled")])
 
 
 async def settle(node: Node) -> None:

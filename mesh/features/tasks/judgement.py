@@ -11,17 +11,16 @@ import hashlib
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import Final, Literal, NamedTuple, TypedDict
+from typing import Final, Literal, TypedDict
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import WRITE
-from crdt.cells import REGISTER, RegisterCell
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict, Denied
 from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
-from mesh.features.agents.claim_views import Caller, current_delivery, last_failure
+from mesh.features.agents.claim_views import Caller, current_delivery, last_failure, writer_for
 from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.tasks import replanning
 from mesh.features.tasks.approvals import (
@@ -42,18 +41,17 @@ from mesh.worknode.delivery import LANDED
 from mesh.worknode.gates import checked_task
 from mesh.worknode.goals import (
     JUDGE,
-    JUDGEMENT,
-    completed_write,
     is_goal,
     is_judged,
 )
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import Json, from_json, id_text, iso, node_of, to_json
+from mesh.worknode.text import Json, id_text, iso, node_of, to_json
 from mesh.worknode.view import kind_of
 
 #: After this many verdicts of "not met" in a row, a person decides.
@@ -98,12 +96,6 @@ class Judging(TypedDict):
     subtasks: list[EndedSubtask]
 
 
-class _Verdict(NamedTuple):
-    hlc: int
-    is_person: bool
-    stored: Mapping[str, Json]
-
-
 def _mapping(replica: Replica, item: WorknodeId, name: str) -> Mapping[str, Json]:
     value = to_json(read_fields(replica, item).register(NS_PLAIN, name))
     return value if isinstance(value, dict) else {}
@@ -111,15 +103,6 @@ def _mapping(replica: Replica, item: WorknodeId, name: str) -> Mapping[str, Json
 
 def _text(value: Json) -> str | None:
     return value if isinstance(value, str) and value else None
-
-
-def _latest(replica: Replica, goal: WorknodeId) -> _Verdict | None:
-    verdicts = []
-    for namespace in (NS_PLAIN, NS_PLAN):
-        cell = replica.store.cell(goal, (namespace, JUDGEMENT, REGISTER))
-        if isinstance(cell, RegisterCell) and isinstance(stored := to_json(cell.value), dict):
-            verdicts.append(_Verdict(cell.hlc, namespace == NS_PLAN, stored))
-    return max(verdicts, key=lambda verdict: verdict[:2], default=None)
 
 
 def _subtasks(replica: Replica, goal: WorknodeId) -> Iterator[WorknodeId]:
@@ -150,12 +133,13 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
     record = replica.store.worknodes.get(task)
     if record is None or not is_goal(record):
         return None
-    latest, is_done = _latest(replica, task), replica.store.task_state(task).status == COMPLETED
-    is_met = latest is not None and latest.stored.get("met") is True
+    history = history_of(replica.store, task)
+    latest, is_done = history.judgement, history.completion is not None
+    is_met = latest is not None and latest.data.get("met") is True
     if not is_done and (latest is None or is_met):
         return None
     wanted = str(read_fields(replica, task).register(NS_PLAIN, "acceptance_criteria") or "")
-    if latest is None or (is_done and latest.stored.get("basis") != basis_of(replica, task)):
+    if latest is None or (is_done and latest.data.get("basis") != basis_of(replica, task)):
         why = "" if latest is None else ": it or its work has changed since the verdict"
         return Judgement(
             verdict="not_judged",
@@ -166,17 +150,17 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
             commit=None,
             criteria=criteria_in(wanted, "", default=None),
         )
-    evidence = _text(latest.stored.get("evidence"))
+    evidence = _text(latest.data.get("evidence"))
     # A judge's MET says that each criterion holds. A person may accept a goal for other reasons.
-    default = True if is_met and not latest.is_person else None
+    default = True if is_met and latest.ns != NS_PLAN else None
     words = "met" if is_met else "not met"
     return Judgement(
         verdict="met" if is_met else "not_met",
-        summary=f"{words}, as a person decided" if latest.is_person else words,
-        by=_text(latest.stored.get("by")),
+        summary=f"{words}, as a person decided" if latest.ns == NS_PLAN else words,
+        by=_text(latest.data.get("by")),
         at=iso(milliseconds(latest.hlc)),
         evidence=evidence,
-        commit=_text(latest.stored.get("commit")),
+        commit=_text(latest.data.get("commit")),
         criteria=criteria_in(wanted, evidence or "", default=default),
     )
 
@@ -196,8 +180,8 @@ def is_due(replica: Replica, goal: WorknodeId) -> bool:
 
 
 def _next_round(replica: Replica, goal: WorknodeId) -> int:
-    latest = _latest(replica, goal)
-    number = latest.stored.get("round") if latest and not latest.stored.get("met") else 0
+    latest = history_of(replica.store, goal).judgement
+    number = latest.data.get("round") if latest and not latest.data.get("met") else 0
     return 1 + (number if type(number) is int else 0)
 
 
@@ -206,11 +190,12 @@ def is_last_round(replica: Replica, goal: WorknodeId) -> bool:
 
 
 def _objection(replica: Replica, goal: WorknodeId) -> str | None:
-    cell = replica.store.cell(goal, (NS_PLAN, JUDGEMENT, REGISTER))
-    stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
-    if not isinstance(stored, dict) or stored.get("met"):
-        return None
-    return _text(stored.get("evidence")) if stored.get("basis") == basis_of(replica, goal) else None
+    verdicts = [it for it in history_of(replica.store, goal).of(Kind.JUDGED) if it.ns == NS_PLAN]
+    last = (it.data for it in verdicts if not any(other.saw(it) for other in verdicts))
+    standing = (
+        it for it in last if not it.get("met") and it.get("basis") == basis_of(replica, goal)
+    )
+    return "\n\n".join(filter(None, (_text(it.get("evidence")) for it in standing))) or None
 
 
 def judging_of(context: Context, goal: WorknodeId) -> Judging | None:
@@ -227,7 +212,7 @@ def judging_of(context: Context, goal: WorknodeId) -> Judging | None:
 
 
 def _ended(replica: Replica, task: WorknodeId) -> EndedSubtask:
-    state, landed = replica.store.task_state(task), _mapping(replica, task, LANDED)
+    state, landed = replica.store.task_state(task), history_of(replica.store, task).landing
     summary = _text(read_fields(replica, task).register(NS_PLAIN, "close_reason"))
     commit = None
     if state.result is not None and isinstance(state.result.value, tuple):
@@ -248,16 +233,21 @@ def _ended(replica: Replica, task: WorknodeId) -> EndedSubtask:
     }
 
 
-def _verdict_write(
-    context: Context, goal: WorknodeId, namespace: int, evidence: str | None, **more: Json
-) -> Write:
+def _verdict_writes(
+    context: Context,
+    goal: WorknodeId,
+    evidence: str | None,
+    *,
+    is_person: bool = False,
+    **more: Json,
+) -> list[Write]:
     stored = {
         "by": caller_name(context),
         "basis": basis_of(context.node.replica, goal),
         "evidence": (evidence or "")[:_EVIDENCE_CHARACTERS_MAX],
         **more,
     }
-    return SetRegister(goal, namespace, JUDGEMENT, from_json(stored))
+    return writer_for(context, goal).judged(stored, is_person=is_person)
 
 
 def not_met_writes(
@@ -267,7 +257,7 @@ def not_met_writes(
     if not is_due(context.node.replica, goal):
         return []
     number = _next_round(context.node.replica, goal)
-    return [_verdict_write(context, goal, NS_PLAIN, evidence, round=number, commit=commit)]
+    return _verdict_writes(context, goal, evidence, round=number, commit=commit)
 
 
 async def record_met(
@@ -294,13 +284,13 @@ async def record_met(
         context.warn("the goal or its work has changed meanwhile, so it is judged again")
         await context.submit([ReleaseTask(goal)])
         return
-    verdict = _verdict_write(
-        context, goal, NS_PLAIN, evidence, met=True, commit=commit, attempt=claim.attempt
+    verdict = _verdict_writes(
+        context, goal, evidence, met=True, commit=commit, attempt=claim.attempt
     )
     await _complete(context, goal, verdict, "judged to be met")
 
 
-async def _complete(context: Context, goal: WorknodeId, verdict: Write, reason: str) -> None:
+async def _complete(context: Context, goal: WorknodeId, verdict: list[Write], reason: str) -> None:
     replica = context.node.replica
     holder = replica.store.task_state(goal).holder
     # From its holder the status would be a result, and gates and plans apply to those. For the
@@ -308,10 +298,8 @@ async def _complete(context: Context, goal: WorknodeId, verdict: Write, reason: 
     is_holder = holder is not None and Caller.of(context).has_made(replica, holder)
     writes = [
         *([ReleaseTask(goal)] if is_holder else []),
-        verdict,
+        *verdict,
         SetRegister(goal, NS_PLAIN, "close_reason", reason),
-        completed_write(replica.store, goal),
-        SetRegister(goal, *STATUS, COMPLETED),
     ]
     await context.node.submit(writes, session=context.session)
 
@@ -334,16 +322,14 @@ async def decide(context: Context, goal: WorknodeId, rejection: str | None) -> N
     """Accept a goal as met, or send it back to its planner with a text."""
     replica = context.node.replica
     require_planner(context, goal, f"accept or reject the goal {short_id(replica, goal)}")
-    verdict = _verdict_write(context, goal, NS_PLAN, rejection, met=rejection is None)
+    verdict = _verdict_writes(context, goal, rejection, is_person=True, met=rejection is None)
     if rejection is None:
         await _complete(context, goal, verdict, f"accepted by {caller_name(context)}")
         return
     writes = [
-        verdict,
+        *verdict,
         comment_on(context, goal, f"The goal is not met: {rejection}"),
         SetRegister(goal, NS_PLAIN, "close_reason", None),
-        completed_write(replica.store, goal),
-        SetRegister(goal, *STATUS, "pending"),
     ]
     await context.submit(writes)
 

@@ -10,6 +10,7 @@ from mesh.features.tasks.breakdown import require_approved
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -52,7 +53,7 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
             SetRegister(target, NS_PLAIN, _LIMIT, 0),
         ]
         if by_status:
-            writes.append(SetRegister(target, *STATUS, "paused"))
+            writes.append(status_write(target, "paused"))
         await context.submit(writes)
     claimed = context.node.tasks.claimed()
     running = sum(target == task or target in ancestors_of(store, task) for task in claimed)
@@ -75,7 +76,7 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
         ]
     if fields.register(*STATUS) == "paused":
         before = record.get("status") if isinstance(record, dict) else "active"
-        writes.append(SetRegister(target, *STATUS, from_json(before)))
+        writes.append(status_write(target, from_json(before)))
     if writes:
         await context.submit(writes)
     for ancestor in ancestors_of(replica.store, target):

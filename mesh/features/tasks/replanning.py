@@ -12,15 +12,22 @@ from typing import Final
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.writes import SetRegister, Write
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.policy.gates import gates_of
 from mesh.features.tasks.approvals import proposed_files
 from mesh.node.node import Node
+from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.gates import Gate
 from mesh.worknode.goals import is_goal, is_judged
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import read_fields
-from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import FAILED
 
 _REPLANNED: Final = "_replanned"
+_FAILED: Final = "It used its last attempt, and went back to the planner."
+_WAITED: Final = "It waited for a subtask that used its last attempt."
 
 
 def open_subtasks(node: Node, goal: WorknodeId) -> tuple[WorknodeId, ...]:
@@ -40,7 +47,7 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
     todo = [task for task in subtasks if (row := backlog.row(task)) and row.status == FAILED]
     if not todo or not is_judged(store, goal) or was_replanned(replica, goal):
         return {}
-    doomed = dict.fromkeys(todo, "It used its last attempt, and went back to the planner.")
+    doomed = dict.fromkeys(todo, _FAILED)
     while todo:
         task = todo.pop()
         # Cancelling frees a task's dependants, and an exclusive task may have had its effects.
@@ -49,7 +56,7 @@ def _doomed(node: Node, goal: WorknodeId) -> dict[WorknodeId, str]:
             return {}
         for other in backlog.needed_by(task):
             if other not in doomed and (row := backlog.row(other)) and row.is_open:
-                doomed[other] = "It waited for a subtask that used its last attempt."
+                doomed[other] = _WAITED
                 todo.append(other)
     return doomed
 
@@ -63,8 +70,9 @@ def goes_to_planner(node: Node, task: WorknodeId) -> bool:
     return goal is not None and row is not None and row.is_open and task in _doomed(node, goal)
 
 
-def replanning_writes(node: Node, goal: WorknodeId) -> list[Write]:
+def replanning_writes(context: Context, goal: WorknodeId) -> list[Write]:
     """Return the writes that hand a stalled goal back to its planner; else none."""
+    node = context.node
     doomed = _doomed(node, goal)
     if not doomed or set(open_subtasks(node, goal)) - set(doomed):
         return []
@@ -72,6 +80,21 @@ def replanning_writes(node: Node, goal: WorknodeId) -> list[Write]:
     for task, reason in doomed.items():
         writes += [
             SetRegister(task, NS_PLAIN, "close_reason", reason),
-            SetRegister(task, *STATUS, "cancelled"),
+            *writer_for(context, task).dropped(),
         ]
     return writes
+
+
+def replaced_gates(context: Context, goal: WorknodeId) -> list[Gate]:
+    """Return the own gates of the subtasks that went back to the planner, for their successors."""
+    replica, found = context.node.replica, list[Gate]()
+    for task in replica.store.siblings(goal) if was_replanned(replica, goal) else ():
+        cancellation = history_of(replica.store, task).cancellation
+        if cancellation is None or cancellation.data.get("stray"):
+            continue
+        # A node of 0.4.0 leaves only the reason.
+        reason = read_fields(replica, task).register(NS_PLAIN, "close_reason")
+        if cancellation.kind is Kind.DROPPED or reason in (_FAILED, _WAITED):
+            own = (gate for gate in gates_of(context, task) if gate.defined_on == task)
+            found += [gate for gate in own if all(gate.rules != it.rules for it in found)]
+    return found

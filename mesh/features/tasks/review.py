@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import NS_APPROVAL, NS_COMMENT, NS_PLAIN
+from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.permissions import APPROVE, WRITE
 from capability.values import TAG_PAIRS, Value
 from mesh.core.errors import Denied, Precondition, UsageError
@@ -38,6 +38,7 @@ from mesh.features.agents.claim_views import (
     is_check_due,
     is_lease_expired,
     work_view,
+    writer_for,
 )
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import (
@@ -53,28 +54,17 @@ from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import (
-    ATTESTED,
-    DELIVERED,
-    DELIVERED_ATTEMPTS,
-    LAND,
-    LANDED,
-    OVERRIDE,
-    QUESTION,
-    RESULT,
-    REVIEWED,
-    Delivery,
-    Verdict,
-)
+from mesh.worknode.delivery import ATTESTED, LAND, OVERRIDE, QUESTION, REVIEWED, Verdict
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, check_id, checked_task, lineage
-from mesh.worknode.markers import OF_REVERT, marker_writes
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, Step
-from mesh.worknode.text import Json, from_json, id_text, node_of, node_value, to_json
+from mesh.worknode.text import Json, id_text, node_of, node_value
 from mesh.worknode.view import WorknodeSummary
 
 #: The register by which validators of 0.1.0 find the task that a check verifies.
@@ -206,19 +196,10 @@ async def deliver_breakdown(
 def _delivery_writes(
     context: Context, task_id: WorknodeId, claim: Step, result: Value, document: Json
 ) -> list[Write]:
-    replica, required = context.node.replica, document["needs"]
-    writes: list[Write] = [
-        SetRegister(task_id, NS_PLAIN, DELIVERED, from_json(document)),
-        SetRegister(task_id, NS_PLAIN, RESULT, result),
-        AddToSet(task_id, NS_PLAIN, DELIVERED_ATTEMPTS, claim.attempt),
-        *note_writes(task_id, claim.attempt, SUMMARY, result),
-    ]
-    if claim is replica.store.task_state(task_id).holder:
-        writes.append(ReleaseTask(task_id))
-    if REVIEWED in required or read_fields(replica, task_id).register(NS_PLAIN, LAND):
-        # Older nodes offer a pending task as soon as it has no open check.
-        writes.append(SetRegister(task_id, *STATUS, "in_progress"))
-    if ATTESTED in required:
+    is_holder = claim is context.node.replica.store.task_state(task_id).holder
+    writes = writer_for(context, task_id).delivered(document, result, releases=is_holder)
+    writes += note_writes(task_id, claim.attempt, SUMMARY, result)
+    if ATTESTED in document["needs"]:
         writes += check_writes(context, task_id, claim.attempt)
     return writes
 
@@ -228,7 +209,7 @@ def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Wr
     replica, check = context.node.replica, check_id(task_id, attempt)
     if replica.store.exists(check):
         is_ended = replica.store.task_state(check).is_ended
-        return [SetRegister(check, *STATUS, "pending")] if is_ended else []
+        return [status_write(check, "pending")] if is_ended else []
     description = _CHECK_DESCRIPTION.format(check=id_text(check)[:12])
     return [
         Create(task_id, "task", shared_key=CHECK_KEY + str(attempt).encode()),
@@ -257,18 +238,16 @@ async def release_delivery(context: Context, task_id: WorknodeId, *more: Write) 
     """Release a claim made to review or land a delivery, without counting a failure."""
     writes: list[Write] = [ReleaseTask(task_id), *more]
     if permission_filter(context, WRITE)(task_id):
-        writes.append(SetRegister(task_id, *STATUS, "in_progress"))
+        writes += writer_for(context, task_id).marked("in_progress")
     await context.submit(writes)
 
 
 async def accept_delivery(
-    context: Context, task_id: WorknodeId, *more: Write, landed: Json = None
+    context: Context, task_id: WorknodeId, *more: Write, delivery: Delivery | None = None
 ) -> None:
-    """Complete a task with its delivery. *landed* describes the git merge, if any."""
-    if landed is not None:
-        lifted = marker_writes(context.node.replica.store, task_id, OF_REVERT, is_wanted=False)
-        more = (*more, *lifted, SetRegister(task_id, NS_PLAIN, LANDED, from_json(landed)))
-    result = read_fields(context.node.replica, task_id).register(NS_PLAIN, RESULT)
+    """Complete a task with a delivery, by default its current one."""
+    history = history_of(context.node.replica.store, task_id)
+    result = history.result_of(delivery or history.latest)
     await _finish(context, FinishTask(task_id, ok=True, account=result), more)
 
 
@@ -332,27 +311,14 @@ async def _record(
     approval or must land.
     """
     delivery = _pending_delivery(context, task_id)
-    verdict = _verdict(context, task_id, name, findings)
+    verdict = writer_for(context, task_id).reviewed(name, caller_name(context), findings)
     if findings:
         reason = _rejection(context, findings)
-        await reject_delivery(context, task_id, reason, verdict, _comment(task_id, reason))
+        await reject_delivery(context, task_id, reason, *verdict, _comment(task_id, reason))
     elif missing_verdicts(context, task_id, delivery) - {name} or delivery.target:
-        await context.submit([verdict])
+        await context.submit(verdict)
     else:
-        await accept_delivery(context, task_id, verdict)
-
-
-def _verdict(
-    context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str], **more: str
-) -> Write:
-    delivered = to_json(read_fields(context.node.replica, task_id).register(NS_PLAIN, DELIVERED))
-    verdict = {
-        "by": caller_name(context),
-        "findings": list(findings),
-        "delivered": delivered,
-        **more,
-    }
-    return SetRegister(task_id, NS_APPROVAL, name, from_json(verdict))
+        await accept_delivery(context, task_id, *verdict)
 
 
 def _rejection(context: Context, findings: Sequence[str]) -> str:
@@ -377,9 +343,9 @@ def _shortened(findings: Sequence[str]) -> list[str]:
     return lines
 
 
-def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
+def override_writes(context: Context, task_id: WorknodeId, reason: str) -> list[Write]:
     """
-    Return the write that lets a task complete without its gates or reviews.
+    Return the writes that let a task complete without its gates or reviews.
 
     Raises Denied if the caller may not review the task, and UsageError if *reason* is empty.
     """
@@ -388,7 +354,7 @@ def override_write(context: Context, task_id: WorknodeId, reason: str) -> Write:
             "--override needs a reason", hint="for example: --override 'why it is acceptable'"
         )
     _require_reviewer(context, task_id, "override the gates of")
-    return _verdict(context, task_id, OVERRIDE, (), reason=reason)
+    return writer_for(context, task_id).reviewed(OVERRIDE, caller_name(context), (), reason=reason)
 
 
 def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> None:
@@ -544,18 +510,18 @@ def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]
 async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
     """Accept a task that was completed without its gates, or reopen it if rejected."""
     if findings:
-        reopen = SetRegister(task_id, *STATUS, "pending")
+        reopen = status_write(task_id, "pending")
         await context.submit([reopen, _comment(task_id, _rejection(context, findings))])
     else:
         reason = "approved in review without passing the gates"
-        await context.submit([_verdict(context, task_id, OVERRIDE, (), reason=reason)])
+        await context.submit(override_writes(context, task_id, reason))
 
 
 def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     replica = context.node.replica
     delivery, task_state = current_delivery(replica, task_id), replica.store.task_state(task_id)
     document = delivery.document if delivery else {}
-    result = read_fields(replica, task_id).register(NS_PLAIN, RESULT) if delivery else None
+    result = history_of(replica.store, task_id).result_of(delivery)
     if task_state.result is not None and isinstance(task_state.result.value, tuple):
         result = task_state.result.value[1]
     is_pending = delivery is not None and not task_state.is_ended

@@ -12,6 +12,7 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name
 from mesh.features.policy.objections import objections_to
+from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.claims import note_writes
 from mesh.features.tasks.completion import done
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
@@ -33,6 +34,7 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
@@ -76,7 +78,7 @@ def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -
             "item corresponds to this command",
             hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
         )
-    return SetRegister(item, *STATUS, status)
+    return status_write(item, status)
 
 
 def _reason_writes(item: WorknodeId, reason: str | None) -> list[Write]:
@@ -132,6 +134,11 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
         )
     cancelled = _status_write(context, item, _CANCELLED)
     await context.submit([cancelled, *_reason_writes(item, args["reason"])])
+    for task in backlog.claimed():
+        if item in ancestors_of(replica.store, task):
+            is_stopped = is_called_off(context.node, task)
+            outlook = "a worker stops once it hears of this" if is_stopped else "that work goes on"
+            context.warn(f"{short_id(replica, task)} below it is claimed; {outlook}")
     if dependants := backlog.needed_by(item):
         context.warn(f"tasks that depended on {short} no longer wait for it: {len(dependants)}")
     return context.response(item)

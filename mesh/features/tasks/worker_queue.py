@@ -24,7 +24,7 @@ from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
-from mesh.features.tasks.claim_outcomes import claim_state, release_count
+from mesh.features.tasks.claim_outcomes import claim_state, is_called_off, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
@@ -277,7 +277,7 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
     if caller.session not in node.tasks.claims.sessions(caller.author):
         return None
     for task, claim in node.tasks.claims_of(caller.author).items():
-        if claim.session == caller.session and task != besides:
+        if claim.session == caller.session and task != besides and not is_called_off(node, task):
             return _claimed(context, work_view(context, task))
     return None
 

@@ -25,11 +25,11 @@ from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
 from mesh.worknode.compose import create_writes
 from mesh.worknode.delivery import DELIVERED, LAND
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.store import STATUS
 from mesh.worknode.task import PAUSE
 from mesh.worknode.text import instant_value, node_value
 from mesh.worknode.view import HIDDEN, kind_of
@@ -194,7 +194,7 @@ async def _replace(
         AddToSet(successor, NS_PLAIN, "discovered_from", node_value(task)),
         AddToSet(task, NS_PLAIN, "related", node_value(successor)),
         SetRegister(task, NS_PLAIN, "close_reason", "replaced by a successor after a recovery"),
-        SetRegister(task, *STATUS, "cancelled"),
+        status_write(task, "cancelled"),
     ]
     await context.submit(writes)
     if remaining != keys:

@@ -139,8 +139,9 @@ def briefing(starting_point: StartingPoint) -> str:
     """Return what the agent of a reverted task must know about its folder."""
     if not (reverted := starting_point.get("reverted")):
         return ""
+    commits = " ".join(reversed([reverted["commit"], *reverted.get("after", ())]))
     return (
         f"What this task landed earlier was reverted in commit {reverted['commit'][:12]}, so the "
         "target lacks it, and merging the old commits brings nothing back. To build on that work, "
-        f"run `git revert --no-commit -m 1 {reverted['commit']}`."
+        f"run `git revert --no-commit -m 1 {commits}`."
     )

@@ -14,7 +14,7 @@ const LANDINGS = {
   no_receipt: ['no receipt', 'plain'],
   merged: ['merged on the forge', 'plain'],
 };
-const FLAG_TONES = { despite_cancellation: 'bad', check_failed: 'bad' };
+const FLAG_TONES = { despite_cancellation: 'bad', despite_rejection: 'bad', despite_reopening: 'bad', check_failed: 'bad' };
 
 const DECIDED_IN_REVIEW = new Set(['review', 'held', 'follow_up', 'files', 'not_met']);
 

@@ -20,7 +20,7 @@ const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', check_failed: 'Failing work on the target' };
+const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', check_failed: 'Failing work on the target' };
 /** What a review is about, unless it is a delivery or a breakdown. */
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
 /** A longer absence starts a new visit. */

@@ -16,9 +16,10 @@ from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import is_running
+from mesh.worknode.lifecycle.status import RETRIES_DEFAULT
 from mesh.worknode.obstacles import column_of
 from mesh.worknode.record import CLAIMABLE
-from mesh.worknode.task import RETRIES_DEFAULT, RETRY_MS_MAX
+from mesh.worknode.task import RETRY_MS_MAX
 from mesh.worknode.task_state import STARTED
 from mesh.worknode.text import id_text, instant_value, iso, parse_duration
 

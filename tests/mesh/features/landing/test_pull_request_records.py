@@ -7,8 +7,8 @@ import json
 import pytest
 
 from mesh.core.errors import Conflict
-from mesh.features.landing import forge_writer, late_records
-from mesh.worknode.text import id_bytes
+from mesh.features.landing import forge_writer
+from mesh.features.tasks.reconciler import reconcile
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.reporting.deliveries import (
     REPOSITORY,
@@ -108,7 +108,7 @@ async def test_a_poll_does_not_read_the_tasks_without_a_pull_request(anna):
 
 
 @pytest.mark.parametrize(
-    ("then", "status"), [("", "pending"), ("cancel", "cancelled"), ("done", None)]
+    ("then", "status"), [("", "pending"), ("cancel", "cancelled"), ("done", "completed")]
 )
 async def test_a_late_record_of_a_merge_does_not_undo_a_reopening(tmp_path, then, status):
     async with mesh_of(tmp_path) as mesh:
@@ -121,10 +121,9 @@ async def test_a_late_record_of_a_merge_does_not_undo_a_reopening(tmp_path, then
             await mesh.anna.do(then, node=task, **({"override": "Fine"} if then == "done" else {}))
         await mesh.close("anna")
         await merge(ben := await mesh.open("ben"), task)
-        assert late_records.overridden_status(ben.node.replica, id_bytes(task)) is None
         anna = await mesh.open("anna")
         await ben.node.find_all(anna.node.listen_addresses, "ticket")
         await mesh.agree(anna, ben)
-        assert (await anna.do("show", node=task))["stage"] == "done"
         for member in (anna, ben):
-            assert late_records.overridden_status(member.node.replica, id_bytes(task)) == status
+            await reconcile(member.node)
+            assert (await member.do("show", node=task))["status"] == status

@@ -56,7 +56,7 @@ def scanned(member):
 def reads(monkeypatch):
     """Collect a task each time that its delivery or one of its landing's records is read."""
     seen = []
-    for module, name in (claim_views, "delivery_of"), (records, "read_fields"):
+    for module, name in (claim_views, "history_of"), (records, "read_fields"):
         real = getattr(module, name)
         monkeypatch.setattr(module, name, lambda *a, real=real: seen.append(a) or real(*a))
     return seen

@@ -9,7 +9,7 @@ import pytest
 
 from mesh.core.errors import Conflict
 from mesh.worker.landing.protection import hold_for_review
-from mesh.worknode.cancellation import is_landed_despite_cancellation
+from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.text import id_bytes
 from tests.mesh.worker.git.projects import Client, Nodes, running_nodes
 
@@ -52,7 +52,7 @@ def why(client: Client, task: str) -> str:
 def is_despite(nodes: Nodes, task: str) -> bool:
     async def read() -> bool:
         store = nodes.by_name["anna"].node.replica.store
-        return is_landed_despite_cancellation(store, id_bytes(task))
+        return "cancellation" in overridden_decisions(store, id_bytes(task))
 
     return nodes.run(read)
 

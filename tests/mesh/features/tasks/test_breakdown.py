@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from mesh.core.errors import Denied, PlanViolation, Precondition
-from mesh.features.tasks.breakdown import settle_goals
 from mesh.features.tasks.proposal import DEPTH_MAX, SUBTASKS_MAX, InvalidProposal, parse_proposal
+from mesh.features.tasks.reconciler import reconcile
 from mesh.worker.agents.planning import planning_prompt
 from tests.mesh.features.members import Member, mesh_of
 
@@ -80,7 +80,7 @@ async def propose(member: Member, goal: str, proposal: str = PROPOSAL) -> list[s
 
 
 async def stages(member: Member, *tasks: str) -> list[str]:
-    await settle_goals(member.node)
+    await reconcile(member.node)
     return [(await member.do("show", node=task))["stage"] for task in tasks]
 
 
@@ -163,7 +163,7 @@ async def test_without_approval_goals_nest_to_a_limit_and_a_reopened_one_is_plan
         await propose(anna, goals[-1], json.dumps([subtask("leaf")]))
         await anna.do("done", node=(await anna.do("ready"))[0]["id"])
         for _ in goals:
-            await settle_goals(anna.node)
+            await reconcile(anna.node)
         assert set(await stages(anna, *goals)) == {"done"}
         await anna.do("reopen", node=goals[0])
         assert await stages(anna, goals[0]) == ["ready"]
@@ -199,7 +199,7 @@ async def test_a_breakdown_that_arrives_after_the_approval_is_cancelled(tmp_path
         ben = await mesh.open("ben")
         await ben.node.find_all(anna.node.listen_addresses, "ticket")
         await mesh.agree(anna, ben)
-        await settle_goals(anna.node)
+        await reconcile(anna.node)
         assert await stages(anna, *late) == ["cancelled"] * 2
         assert await stages(anna, *approved) == ["ready", "waiting"]
 

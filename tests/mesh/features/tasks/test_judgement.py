@@ -10,6 +10,7 @@ import pytest
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.features.reporting import waits
 from mesh.features.tasks.judgement import ROUNDS_MAX
+from mesh.features.tasks.reconciler import reconcile
 from mesh.worker.agents.goal_workspace import goal_prompt
 from tests.mesh.features.members import mesh_of
 from tests.mesh.features.tasks.test_breakdown import PLANNER, propose, stages, subtask
@@ -91,6 +92,7 @@ async def test_the_report_shows_the_three_verdicts_apart(tmp_path):
         met, plain, unmet = [(await worked_goal(anna, judge=j))[0] for j in (True, False, True)]
         await find_met(anna, met)
         await propose(anna, unmet, plan("readme"))
+        await reconcile(anna.node)
         goals = (await anna.do("report"))["goals"]
         assert {goal["id"]: goal["judgement"]["verdict"] for goal in goals} == {
             met: "met",

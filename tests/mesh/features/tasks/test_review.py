@@ -7,8 +7,10 @@ import pytest
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.landing.stops import record_landing
 from mesh.features.tasks import review
-from mesh.features.tasks.missed_checks import reopen_missed_checks
+from mesh.features.tasks.reconciler import reconcile
 from mesh.replica.state.eviction import prepare_snapshot
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.delivery import LAND
@@ -128,7 +130,8 @@ async def test_delivery_with_a_target_completes_only_when_landed(tmp_path):
             await review.accept_delivery(context, task_id)
         await review.release_delivery(context, task_id)
         assert await stage(mesh, task) == "landing" and await mesh.ready() == []
-        await review.accept_delivery(context, task_id, landed={"commit": "c" * 40})
+        document = current_delivery(context.node.replica, task_id).document
+        await record_landing(context, task_id, document, {"commit": "c" * 40})
         assert await stage(mesh, task) == "done"
 
 
@@ -286,11 +289,11 @@ async def test_a_check_that_ended_for_a_replaced_delivery_is_offered_again_once(
     async with mesh_of(tmp_path) as members:
         anna, task, check = await delivered_apart(members, is_checked=True)
         assert (await stage(anna, task), await stage(anna, check)) == ("review", "done")
-        await reopen_missed_checks(anna.node)
+        await reconcile(anna.node)
         assert await stage(anna, check) == "ready"
         assert (await anna.do("gate_check", node=check))["commit"] == "b" * 40
         await bypass(anna, check)
-        await reopen_missed_checks(anna.node)
+        await reconcile(anna.node)
         assert await stage(anna, check) == "done"
 
 

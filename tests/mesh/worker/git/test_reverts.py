@@ -285,3 +285,22 @@ def test_without_a_git_server(worker):
     revert(one, task)
     step(one)
     assert sh(one.clone, "git ls-tree --name-only mesh/main").split() == [".gitignore", "shared"]
+
+
+@pytest.mark.parametrize("last", ["echo more >> a; echo b > b", "true"])
+def test_every_landing_of_a_task_is_taken_back(worker, origin, last):
+    one = worker(branch="main", check="true")
+    task = landed(one)
+    one.client.call("reopen", {"node": task})
+    one.do(task, last)
+    step(one)
+    before = sh(origin, "git rev-parse main^{tree}")
+    assert len(revert(one, task)["earlier_reverts"]) == (last != "true")
+    step(one)
+    step(one)
+    assert files(origin) == ["shared"] and sh(origin, "git show main:shared") == "start"
+    checkout = one.begin(task)
+    sh(checkout.folder, checkout.briefing.split("`")[1])
+    one.end(checkout)
+    step(one)
+    assert sh(origin, "git rev-parse main^{tree}") == before

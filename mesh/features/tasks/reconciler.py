@@ -1,0 +1,154 @@
+"""
+The reconciler: it writes what follows from the tasks' histories and needs nobody's decision.
+
+Every node runs it, and leaves to others what it may not write. Nothing is due once its writes have
+arrived, and none of them lifts a person's decision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.permissions import WRITE
+from crdt.classes import define, field
+from mesh.core.errors import Conflict, Denied, Precondition
+from mesh.core.workers import is_job_session
+from mesh.core.writes import ReleaseTask, Write
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.agents.registry import local_agent
+from mesh.features.policy.plan_alerts import end_plan_alerts
+from mesh.features.tasks import breakdown, file_requests, follow_ups, rival_plans
+from mesh.features.tasks.claim_outcomes import is_called_off
+from mesh.features.tasks.replanning import replanning_writes
+from mesh.node.node import Node
+from mesh.node.polling import poll
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.delivery import ATTESTED, reopened_hlc
+from mesh.worknode.gates import check_id
+from mesh.worknode.goals import is_judged
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.lifecycle.mirror import mirror_writes
+from mesh.worknode.lifecycle.writer import status_write
+from mesh.worknode.markers import OF_GOAL, marker_writes
+from mesh.worknode.names import is_archived
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import CANCELLED, COMPLETED
+
+RECONCILE_S: Final = 1.0
+#: Without any change it still runs this often, since a deferred goal falls due by the clock.
+_QUIET_S: Final = 10.0
+#: Steps on one task in one pass. No task needs more than a few, and the next pass would go on.
+_STEPS_MAX: Final = 8
+
+
+@define(eq=False)
+class _Changes:
+    """The items that have changed since the last pass."""
+
+    store: Store | None = None
+    items: set[WorknodeId] = field(factory=set)
+
+
+async def run_reconciler(node: Node) -> None:
+    """Run until cancelled."""
+
+    async def step() -> None:
+        await reconcile(node)
+        await end_plan_alerts(node)
+
+    await poll(node, "reconciler", step, RECONCILE_S, starts_now=True, quiet_s=_QUIET_S)
+
+
+async def reconcile(node: Node) -> None:
+    """Make one pass. Cost: O(changed items, open goals, and tasks in review or with a question)."""
+    changes, slices = node.services.get(_Changes), TimeSlices(node, is_background=True)
+    await node.settled()
+    if changes.store is not (store := node.replica.store):
+        changes.store, changes.items = store, store.follow()
+        changes.items.update(store.unfinished())
+    changed = set(changes.items)
+    changes.items.clear()
+    try:
+        await refresh_backlog(node, slices)
+        changed.update(node.tasks.goals(), [*filter(None, map(store.parent, changed))])
+        for item in sorted(changed):
+            await settle(node, item)
+            changed.remove(item)
+            await slices.next()
+    finally:
+        changes.items |= changed
+    await follow_ups.settle(node)
+    await file_requests.settle(node)
+
+
+async def settle(node: Node, task: WorknodeId) -> None:
+    """Write what is due on one task. A handler calls this if its caller relies on the effect."""
+    row = node.tasks.indexed_row(task)
+    if row is None and task in node.replica.store.worknodes.finished:
+        row = node.tasks.row(task)
+    if row is None or not row.is_task:
+        return
+    if row.is_goal and row.status == CANCELLED:
+        await _stop_runs(node, node.tasks.claimed([node.node_key]))
+    elif node.tasks.claims.get(node.node_key, task):
+        await _stop_runs(node, [task])
+    context = Context(node, is_running=True)
+    for _ in range(_STEPS_MAX if row.has_race or row.is_goal or row.parked is Stage.REVIEW else 0):
+        await node.settled()
+        node.tasks.refresh()
+        if not (writes := due(context, task)) or not permission_filter(context, WRITE)(task):
+            return
+        try:
+            await node.submit(writes)
+        except (Denied, Conflict, Precondition):
+            return
+
+
+def due(context: Context, task: WorknodeId) -> list[Write]:
+    """Return the next writes that a task lacks."""
+    store, row = context.node.replica.store, context.node.tasks.row(task)
+    if row is None:
+        return []
+    if writes := mirror_writes(writer_for(context, task)) if row.has_race else []:
+        return writes
+    if is_archived(store, task):
+        return rival_plans.rescue_writes(store, task) if row.status == COMPLETED else []
+    if row.is_goal and row.is_open:
+        writes = (
+            marker_writes(store, task, OF_GOAL, is_wanted=is_judged(store, task))
+            or breakdown.approval_writes(context, task)
+            or list(rival_plans.stray_writes(context, task))
+            or breakdown.completion_writes(context.node, task)
+            or replanning_writes(context, task)
+        )
+    elif row.is_goal and row.has_race:
+        writes = list(rival_plans.stray_writes(context, task))
+    return writes or (_check_writes(store, task) if row.parked is Stage.REVIEW else [])
+
+
+def _check_writes(store: Store, task: WorknodeId) -> list[Write]:
+    """Offer a check again that has ended for another delivery with the same attempt number."""
+    history = history_of(store, task)
+    if history.completion or history.current is None or ATTESTED not in history.current.missing:
+        return []
+    check = check_id(task, history.current.attempt)
+    state = store.task_state(check)
+    # Once for each fact, in case a validator keeps ending it without a verdict.
+    is_due = state.status == COMPLETED and reopened_hlc(state) < history.facts[-1].hlc
+    return [status_write(check, "pending")] if is_due else []
+
+
+async def _stop_runs(node: Node, tasks: Sequence[WorknodeId]) -> None:
+    """Release the claims of this node's workers below a cancelled goal, without a failure."""
+    for task in tasks:
+        if is_called_off(node, task) and (claim := node.tasks.claims.get(node.node_key, task)):
+            session = local_agent(node, claim.session).session
+            if is_job_session(session):
+                with suppress(Denied, Conflict):
+                    await node.submit([ReleaseTask(task)], session=session)

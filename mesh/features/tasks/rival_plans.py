@@ -1,0 +1,79 @@
+"""
+Which breakdown runs, if machines that were apart have each planned a round of a goal.
+
+The choice follows from the subtasks' claims, so a node may revise it when it learns of more. It
+then takes back what it has cancelled.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from capability.ids import TRASH, WorknodeId
+from mesh.core.writes import Move, Write
+from mesh.features.agents.claim_views import writer_for
+from mesh.features.tasks.approvals import is_unapproved
+from mesh.operations.context import Context
+from mesh.worknode.gates import lineage
+from mesh.worknode.goals import subtasks_in
+from mesh.worknode.lifecycle.facts import Fact, Kind
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import CANCELLED, COMPLETED
+
+
+def _started_hlc(store: Store, task: WorknodeId) -> float:
+    state = store.task_state(task)
+    never = 0 if state.status == COMPLETED else math.inf
+    return min((claim.hlc for claim in state.claims.values()), default=never)
+
+
+def running_plans(store: Store, goal: WorknodeId) -> list[Fact]:
+    """Return of each round the breakdown with nothing left to start, or else the first begun."""
+
+    def rank(plan: Fact) -> tuple[bool, float]:
+        starts = [_started_hlc(store, task) for task in subtasks_in(plan.data)]
+        return math.inf in starts, min(starts, default=math.inf)
+
+    rounds = history_of(store, goal).plans
+    return [min(rivals, key=rank) if rivals[1:] else rivals[0] for rivals in rounds]
+
+
+def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
+    """Yield the writes that cancel the unstarted subtasks of the breakdowns that do not run."""
+    replica, store = context.node.replica, context.node.replica.store
+    history = history_of(store, goal)
+    done, proposal = history.completion, history.current
+    if history.is_partial or history.cancellation:
+        return
+    approved = [plan for rivals in history.plans for plan in rivals]
+    plans = list(filter(done.saw, approved)) if done else approved
+    running = {task for plan in running_plans(store, goal) for task in subtasks_in(plan.data)}
+    wanted = running.intersection(task for plan in plans for task in subtasks_in(plan.data))
+    wanted.update(subtasks_in(proposal.document) if proposal and not done else ())
+    listed = {task for plan in approved for task in subtasks_in(plan.data)}
+    for task in store.siblings(goal):
+        if (row := context.node.tasks.row(task)) is None or not row.is_task:
+            continue
+        if (task in wanted and row.status != CANCELLED) or (task not in wanted and not row.is_open):
+            continue
+        writer = writer_for(context, task)
+        own = writer.history
+        if task in wanted:
+            if own.cancellation and own.cancellation.data.get("stray"):
+                yield from writer.undropped()
+            continue
+        is_unapprovable = (done or proposal is None) and is_unapproved(replica, task)
+        # If an open task has a drop that no node took back, a person has reopened it.
+        is_untouched = not own.state.claims and all(map(own.is_undone, own.of(Kind.DROPPED)))
+        if (task in listed or is_unapprovable) and is_untouched:
+            yield from writer.dropped(is_stray=True)
+
+
+def rescue_writes(store: Store, task: WorknodeId) -> list[Write]:
+    """Return the move that shows a finished subtask again, if a rejection has archived it."""
+    goal = lineage(store, task)[1]
+    moved_hlc = max((move.key[0] for move in store.worknodes[task].moves.values()), default=0)
+    decisions = history_of(store, goal).of(Kind.PLANNED) if store.parent(task) == TRASH else ()
+    return [Move(task, goal)] if any(fact.hlc == moved_hlc for fact in decisions) else []

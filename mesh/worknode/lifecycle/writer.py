@@ -1,0 +1,224 @@
+"""The writer: an event becomes a fact, and the `status` and registers of released nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from capability.ids import NodeKey, WorknodeId
+from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN, NS_WORK
+from capability.values import Value
+from crdt.cells import REGISTER, RegisterCell
+from crdt.classes import frozen
+from mesh.core.writes import AddToSet, Append, FinishTask, ReleaseTask, SetRegister, Write
+from mesh.worknode.delivery import (
+    DELIVERED,
+    DELIVERED_ATTEMPTS,
+    HOLD,
+    LAND,
+    LANDED,
+    RESULT,
+    REVIEWED,
+    Verdict,
+)
+from mesh.worknode.gates import checked_task, gates_over
+from mesh.worknode.goals import COMPLETED_BY, DECISION, JUDGEMENT, is_goal
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.facts import HISTORY, PREFIX_BYTES, Kind, encode_fact, member
+from mesh.worknode.lifecycle.history import History, history_of, is_plain
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task_state import CANCELLED, COMPLETED, FREE
+from mesh.worknode.text import Json, from_json
+
+#: The items below a task that its cancellation reads. With more, the clock decides what came later.
+_BELOW_MAX: Final = 2_000
+
+
+def status_write(item: WorknodeId, status: Value) -> Write:
+    """Return a caller's decision on a status. `Context.submit` adds its fact, by `explain`."""
+    return SetRegister(item, *STATUS, status)
+
+
+@frozen
+class HistoryWriter:
+    """
+    Builds the writes of the node *author* on one task. Submit each result in one batch.
+
+    Attributes:
+        may_append: False for a grant that is limited to certain fields, which writes no facts.
+    """
+
+    store: Store
+    author: NodeKey
+    task: WorknodeId
+    may_append: bool = True
+
+    @property
+    def history(self) -> History:
+        return history_of(self.store, self.task)
+
+    def fact(
+        self, kind: Kind, about: Delivery | None = None, ns: int = NS_WORK, /, **data: Json
+    ) -> list[Write]:
+        seen = self.history.frontier
+        seen.pop(self.author[:PREFIX_BYTES], None)
+        given = {name: value for name, value in data.items() if value is not None}
+        value = encode_fact(kind, seen, about.fact.about if about else b"", given)
+        return [Append(self.task, ns, HISTORY, value)] if self.may_append else []
+
+    def _set(self, name: str, value: Json, ns: int = NS_PLAIN) -> Write:
+        return SetRegister(self.task, ns, name, from_json(value))
+
+    def _is_tracked(self) -> bool:
+        """Whether the task has facts, a target or gates, or is a goal."""
+        record = self.store.worknodes[self.task]
+        if not is_plain(record) or is_goal(record) or (NS_PLAIN, LAND, REGISTER) in record.cells:
+            return True
+        return bool(gates_over(self.store, self.task)) and not checked_task(self.store, self.task)
+
+    # -- deliveries -----------------------------------------------------------------------------
+
+    def delivered(self, document: Json, result: Value, *, releases: bool) -> list[Write]:
+        target = self.history.register(LAND)
+        writes: list[Write] = [
+            *self.fact(Kind.DELIVERED, document=document, round=member(target, "round") or None),
+            *self._shown(document),
+            SetRegister(self.task, NS_PLAIN, RESULT, result),
+            *([ReleaseTask(self.task)] if releases else []),
+        ]
+        if REVIEWED in document["needs"] or target:
+            # Older nodes offer a pending task as soon as it has no open check.
+            writes.append(status_write(self.task, "in_progress"))
+        return writes
+
+    def reviewed(self, name: Verdict, by: str, findings: Sequence[str], **more: str) -> list[Write]:
+        delivery = self.history.latest
+        stored = {"by": by, "findings": findings, "delivered": delivery and delivery.document}
+        data = {"name": name, "by": by, "rejects": bool(findings) or None}
+        fact = self.fact(Kind.REVIEWED, delivery, NS_APPROVAL, **data)
+        return [*fact, self._set(name, {**stored, **more}, NS_APPROVAL)]
+
+    def held(self, delivery: Delivery, hold: Mapping[str, Json]) -> list[Write]:
+        register = self._set(HOLD, {**hold, "delivered": delivery.document})
+        return [*self.fact(Kind.HELD, delivery, **hold), register]
+
+    def withdrawn(self) -> list[Write]:
+        """Return the current delivery without using an attempt. The caller holds the task."""
+        fact = self.fact(Kind.RETURNED, self.history.current)
+        return [*fact, self._set(DELIVERED, None), ReleaseTask(self.task)]
+
+    def landed(self, delivery: Delivery | None, landing: Json, **more: Json) -> list[Write]:
+        fact = self.fact(Kind.ACCEPTED, delivery, landing=landing, **more)
+        if delivery and delivery is not self.history.current and not delivery.fact.is_legacy:
+            fact += self._shown(delivery.document)
+        return [*fact, self._set(LANDED, landing)]
+
+    def restored(self, document: Json) -> list[Write]:
+        """Let a lander claim a task for a delivery that had ended. This lifts no decision."""
+        known = (it for it in self.history.deliveries.values() if not it.fact.is_legacy)
+        if any(it.document == document for it in known):
+            fact = self.fact(Kind.MIRRORED)
+        else:
+            # Only the register had it, which `legacy` does not read beside a fact.
+            number = member(self.history.register(LAND), "round")
+            fact = self.fact(Kind.DELIVERED, document=document, round=number)
+        return [*fact, status_write(self.task, "in_progress"), *self._shown(document)]
+
+    def _shown(self, document: Json) -> list[Write]:
+        attempt = AddToSet(self.task, NS_PLAIN, DELIVERED_ATTEMPTS, document.get("attempt"))
+        return [self._set(DELIVERED, document), attempt]
+
+    def unlanded(self, delivery: Delivery) -> list[Write]:
+        """Queue a delivery again, since its target has lost its landing."""
+        fact = self.fact(Kind.UNDONE, delivery)
+        return [*fact, *self.restored(delivery.document), self._set(LANDED, None)]
+
+    # -- statuses -------------------------------------------------------------------------------
+
+    def marked(self, status: str) -> list[Write]:
+        """Set a status that decides nothing, such as that of a question."""
+        fact = self.fact(Kind.MIRRORED) if self._is_tracked() else []
+        return [*fact, status_write(self.task, status)]
+
+    def created(self) -> list[Write]:
+        """Open a task that another machine may have created too, and already worked on."""
+        return [*self.fact(Kind.MIRRORED), status_write(self.task, "pending")]
+
+    def dropped(self, *, is_stray: bool = False) -> list[Write]:
+        return [*self.fact(Kind.DROPPED, stray=is_stray), status_write(self.task, CANCELLED)]
+
+    def rejected(self) -> list[Write]:
+        """Cancel a subtask along with its breakdown."""
+        return [*self.fact(Kind.DECIDED, status=CANCELLED), status_write(self.task, CANCELLED)]
+
+    def undropped(self) -> list[Write]:
+        return [*self.fact(Kind.UNDONE), status_write(self.task, "pending")]
+
+    def explain(self, batch: Sequence[Write]) -> list[Write]:
+        """Return the facts that a result or a status lacks, among the writes on this task."""
+        facts = [it for it in batch if isinstance(it, Append) and it.name == HISTORY]
+        for write in reversed(batch):
+            if isinstance(write, FinishTask):
+                return self._finished(write, {fact.ns for fact in facts})
+            is_status = isinstance(write, SetRegister) and (write.ns, write.name) == STATUS
+            # An import dates its writes back, in order to be judged by the clock.
+            if isinstance(write, SetRegister) and is_status and not facts and write.at_ms is None:
+                return self._decided(write.value if isinstance(write.value, str) else "")
+        return []
+
+    def _finished(self, finish: FinishTask, logs: set[int]) -> list[Write]:
+        if finish.ok and logs == {NS_APPROVAL}:
+            # The last approval completes the task, and a validator may lack WRITE.
+            return self.fact(Kind.ACCEPTED, self.history.current, NS_APPROVAL)
+        if not finish.ok:
+            is_due = NS_APPROVAL not in logs and self._is_tracked()
+            return self.fact(Kind.RETURNED, self.history.current) if is_due else []
+        # A result that comes after the task is done is only an alternate.
+        if logs or is_plain(self.store.worknodes[self.task]) or self.history.completion:
+            return []
+        return self.fact(Kind.ACCEPTED, self.history.current)
+
+    def _decided(self, status: str) -> list[Write]:
+        state = self.store.task_state(self.task)
+        is_requeued = status in FREE and (state.claims or state.is_ended)
+        if checked_task(self.store, self.task) or not (is_requeued or self._is_tracked()):
+            return []
+        is_reopened = status != COMPLETED and self.history.completion is not None
+        return self.fact(
+            Kind.DECIDED,
+            status=status,
+            reopens=state.highest_attempt if is_reopened else None,
+            finished=self._finished_below() if status == CANCELLED else None,
+        )
+
+    def _finished_below(self) -> str | None:
+        below = [self.task]
+        for item in below:
+            below += self.store.tree.family(item)
+            if len(below) > _BELOW_MAX:
+                return None
+        done = (it for it in sorted(below[1:]) if self.store.task_state(it).status == COMPLETED)
+        return " ".join(task[:PREFIX_BYTES].hex() for task in done)
+
+    # -- goals ----------------------------------------------------------------------------------
+
+    def planned(self, decision: Mapping[str, Json]) -> list[Write]:
+        """Decide on the current breakdown. That ends it without using an attempt."""
+        fact = self.fact(Kind.PLANNED, self.history.current, NS_PLAN, **decision)
+        return [*fact, self._set(DECISION, decision, NS_PLAN), status_write(self.task, "pending")]
+
+    def judged(self, verdict: Mapping[str, Json], *, is_person: bool) -> list[Write]:
+        writes = self.fact(Kind.JUDGED, None, NS_PLAN if is_person else NS_WORK, **verdict)
+        writes.append(self._set(JUDGEMENT, verdict, NS_PLAN if is_person else NS_PLAIN))
+        if verdict.get("met") or is_person:
+            writes += self._ended(COMPLETED if verdict.get("met") else "pending")
+        return writes
+
+    def settled(self) -> list[Write]:
+        return [*self.fact(Kind.SETTLED), *self._ended(COMPLETED)]
+
+    def _ended(self, status: str) -> list[Write]:
+        """After these writes, no released node completes the goal by its present subtasks."""
+        cell = self.store.cell(self.task, (NS_PLAN, DECISION, REGISTER))
+        decided = cell.hlc if isinstance(cell, RegisterCell) else None
+        return [self._set(COMPLETED_BY, decided), status_write(self.task, status)]

@@ -1,0 +1,1 @@
+"""Races between machines that are apart, enumerated on the real handlers."""

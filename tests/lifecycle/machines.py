@@ -1,0 +1,90 @@
+"""Nodes in memory: real replicas, operations, guards and reconciler, without disk or network."""
+
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+
+from capability import permissions
+from capability.keys import SeedSigner
+from mesh.features.tasks.reconciler import reconcile
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.swarm.heartbeats import Beats
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.task import RETRY_MS_MAX
+from mesh.worknode.text import id_bytes
+from tests.mesh.replica.world import admit, new_mesh, node_of, seed
+
+PERSON = "@person"
+_MESH = new_mesh()
+_SIGNERS = {name: SeedSigner(seed(name)) for name in "abc"}
+_GRANTS = [admit(_MESH, signer.public, perms=permissions.ALL) for signer in _SIGNERS.values()]
+
+
+class Machine(Node):
+    busy_s = 0.0
+    is_overloaded = False
+
+    def __init__(self, name):
+        signer = _SIGNERS[name]
+        config, home = SimpleNamespace(name=name), SimpleNamespace(path=Path("absent"))
+        parts = {"signer": signer, "mesh_id": _MESH.id, "config": config, "home": home}
+        super().__init__(SimpleNamespace(**parts, log=lambda _: None))
+        self.memory = node_of(_MESH, signer, _GRANTS)
+        self._beats = Beats(_MESH.id, signer, None, None, None)
+        #: The entries that it has, by id, and the steps that they came from.
+        self.entries, self.knows = {}, set()
+
+    @property
+    def replica(self):
+        return self.memory.replica
+
+    @property
+    def beats(self):
+        return self._beats
+
+    def now(self):
+        return self.memory.now
+
+    def known_peers(self):
+        return ()
+
+    def one_entry(self):
+        return nullcontext()
+
+    async def settled(self):
+        return
+
+    durable = settled
+
+    async def submit(self, writes, *, session="", level=None):
+        reply = self.memory.write(*writes, session=session)
+        if isinstance(reply, Exception):
+            raise reply
+        self.entries |= {entry.id: entry for entry in self.replica.writer.fresh}
+        self.replica.writer.fresh.clear()
+
+    async def call(self, operation, session=PERSON, /, **arguments):
+        spec = OPERATIONS[operation]
+        if session == PERSON and "person" in (argument.name for argument in spec.arguments):
+            arguments["person"] = True
+        context = Context(self, is_running=True)
+        return await perform(context, spec, {"session": session, "answer": "short", **arguments})
+
+    async def hear(self, entries, steps=()):
+        """Receive entries, and return whether any was new."""
+        news = {key: entry for key, entry in entries.items() if key not in self.entries}
+        self.knows.update(steps)
+        if news:
+            self.memory.receive(list(news.values()))
+            self.entries |= news
+            await reconcile(self)
+        return bool(news)
+
+    def stage(self, task):
+        """The stage once any retry's delay is over. A claim by id does not wait for that."""
+        return self.tasks.stage(id_bytes(task), self.now().wall_ms + RETRY_MS_MAX + 60_000)
+
+    def history(self, task):
+        return history_of(self.replica.store, id_bytes(task))

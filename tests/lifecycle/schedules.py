@@ -1,0 +1,70 @@
+"""Schedules: all short ones on two machines, and long random ones on three."""
+
+from random import Random
+
+from mesh.core.errors import MeshError
+from tests.lifecycle.rules import broken_rules
+from tests.lifecycle.world import EXTRAS, STARTS, World
+
+
+async def _verdict(world):
+    """Let the machines meet, and return what is broken. An open task takes its next step."""
+    if not await world.meet():
+        return ["agreement: the machines never fall silent"]
+    broken = broken_rules(world)
+    if not broken and world.machines["a"].stage(world.task) not in {"done", "cancelled"}:
+        broken = await _take(world, "a", world.options("a")[0])
+    return broken
+
+
+async def _take(world, name, what):
+    try:
+        await world.take(name, what)
+    except MeshError as error:
+        return [f"next_step: `{what}` is refused: {error.message}"]
+    return []
+
+
+async def play(start, schedule, names="ab", slow=""):
+    """Play steps such as `a:land b:cancel`. Return the world, next steps, and what is broken."""
+    world = World(STARTS[start], names, slow=slow)
+    await world.set_up()
+    for step in schedule.split():
+        if refused := await _take(world, *step.split(":")):
+            return world, [], refused
+    following = [f"{name}:{what}" for name in names for what in world.options(name)]
+    return world, following, await _verdict(world)
+
+
+async def every_schedule(start, depth):
+    """Return what each schedule of up to *depth* steps breaks. Broken ones are not extended."""
+    found, todo = {}, [()]
+    for steps in todo:
+        _, following, found[" ".join(steps)] = await play(start, " ".join(steps))
+        if len(steps) < depth and not found[" ".join(steps)]:
+            if not steps and not STARTS[start].before.endswith(("begin", "push")):
+                # The machines are alike, unless one has begun something.
+                following = [step for step in following if step[0] == "a"]
+            # Every schedule ends with a meeting anyway.
+            may_meet = 0 < len(steps) < depth - 1 and steps[-1] != "ab:meet"
+            todo += [(*steps, step) for step in following + ["ab:meet"] * may_meet]
+    return found
+
+
+async def random_schedule(seed):
+    """Return five to ten random steps with meetings between them, and what they break."""
+    random = Random(seed)
+    start, names = random.choice(sorted(STARTS)), random.choice(["ab", "abc"])
+    slow = random.choice(["", *names])
+    world = World(STARTS[start], names, slow=slow, extras=random.sample(sorted(EXTRAS), 3))
+    await world.set_up()
+    steps, broken = [], []
+    for _ in range(random.randint(5, 10)):
+        if random.random() < 0.2:
+            steps.append(f"{''.join(random.sample(names, 2))}:meet")
+            await world.take(*steps[-1].split(":"))
+        options = world.options(name := random.choice(names))
+        steps.append(f"{name}:{options[0] if random.random() < 0.4 else random.choice(options)}")
+        if broken := await _take(world, *steps[-1].split(":")):
+            break
+    return (start, " ".join(steps), names, slow), broken or await _verdict(world)

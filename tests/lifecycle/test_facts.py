@@ -1,0 +1,130 @@
+"""Stored facts: any member can write them, so none may break a reader or stand in for a verdict."""
+
+from random import Random
+
+import pytest
+
+from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
+from mesh.core.writes import Append
+from mesh.features.landing.revert_records import merges_of
+from mesh.features.reporting.outcomes import outcome_of
+from mesh.features.tasks.reconciler import reconcile
+from mesh.worknode.lifecycle.facts import HISTORY, Kind, encode_fact
+from mesh.worknode.lifecycle.history import History
+from mesh.worknode.lifecycle.status import standing_status
+from mesh.worknode.lifecycle.writer import HistoryWriter
+from mesh.worknode.text import from_json, id_bytes
+from tests.lifecycle.world import EXTRAS, STARTS, Start, World
+from tests.tiers import tiered
+
+KEYS = "document attempt round name rejects needs keys landing commit merged status reopens"
+KEYS += " finished stray subtasks rejection met basis"
+
+
+async def begun(start, **options):
+    world = World(start, **options)
+    await world.set_up()
+    return world, world.machines["a"], id_bytes(world.task)
+
+
+def any_value(random, depth=2):
+    if depth == 2 or (depth and random.random() < 0.4):
+        return {key: any_value(random, depth - 1) for key in random.sample(KEYS.split(), 10)}
+    return random.choice([None, True, 1, -1, "", "completed", "cancelled", "a" * 40, [1, "x"], {}])
+
+
+@pytest.mark.parametrize("seed", tiered(range(600), quick=10, full=50))
+async def test_malformed_facts_break_no_reader_and_keep_no_node_writing(seed):
+    random = Random(seed)
+    world, _, task = await begun(random.choice(list(STARTS.values())))
+    for _ in range(8):
+        machine = world.machines[random.choice("ab")]
+        about = random.choice([b"", *machine.history(world.task).deliveries])
+        value = list(encode_fact(random.choice(list(Kind)), {}, about, any_value(random)))
+        if random.random() < 0.2:
+            value[random.randrange(1, 5)] = random.choice([b"x", 99, from_json([1])])
+        ns = random.choice([NS_WORK, NS_WORK, NS_APPROVAL, NS_PLAN])
+        await machine.submit([Append(task, ns, HISTORY, tuple(value))])
+        await reconcile(machine)
+    assert await world.meet()
+    first, second = (
+        (it.stage(world.task), outcome_of(it.replica, task), merges_of(it.replica, task))
+        for it in world.machines.values()
+    )
+    assert first == second
+
+
+async def test_a_fact_needs_the_permission_and_the_result_that_it_claims():
+    world, machine, task = await begun(STARTS["delivered"])
+    writer = HistoryWriter(machine.replica.store, machine.node_key, task)
+    delivery = writer.history.current
+    for writes in (
+        writer.fact(Kind.REVIEWED, delivery, NS_WORK, name="attested"),
+        writer.fact(Kind.ACCEPTED, delivery),
+        writer.fact(Kind.SETTLED),
+        writer.fact(Kind.DECIDED, None, NS_APPROVAL, status="cancelled"),
+    ):
+        await machine.submit(writes)
+        assert machine.stage(world.task) == "review"
+
+
+async def test_an_approval_does_not_cover_another_commit_of_the_same_attempt():
+    world, machine, task = await begun(STARTS["approved"])
+    writer = HistoryWriter(machine.replica.store, machine.node_key, task)
+    document = {**writer.history.current.document, "commit": "e" * 40}
+    await machine.submit(writer.fact(Kind.DELIVERED, document=document))
+    assert machine.stage(world.task) == "review"
+
+
+@pytest.mark.parametrize("seed", tiered(range(300), quick=5, full=40))
+async def test_without_a_race_the_registers_say_the_same_as_the_facts(seed):
+    random = Random(seed)
+    world, machine, _ = await begun(random.choice(list(STARTS.values())), names="a", extras=EXTRAS)
+    for _ in range(12):
+        await world.take("a", random.choice(world.options("a")))
+        history = machine.history(world.task)
+        released = History(history.record, history.state, ())
+        assert standing_status(released) == standing_status(history) and not history.has_race
+        if history.completion is None:
+            old, new = (
+                it.current and (it.current.document, it.current.missing)
+                for it in (released, history)
+            )
+            assert old == new
+
+
+async def test_a_plain_task_gets_no_fact_unless_it_is_queued_again():
+    world, machine, _ = await begun(Start("fail deliver", lands=False))
+    assert machine.stage(world.task) == "done" and not machine.history(world.task).stored
+
+
+@pytest.mark.parametrize(
+    ("steps", "stage", "flags"),
+    [
+        ("a:cancel b:deliver", "done", ["despite_cancellation"]),
+        ("b:deliver a:cancel", "done", ["despite_cancellation"]),
+        ("a:cancel b:ask b:answer", "cancelled", []),
+        ("a:deliver a:reopen b:deliver", "done", ["despite_reopening"]),
+        ("a:deliver a:reopen ab:meet b:deliver", "done", []),
+        ("a:deliver b:ask b:answer", "done", []),
+    ],
+)
+async def test_decisions_stand_on_a_plain_task_too(steps, stage, flags):
+    world, machine, task = await begun(Start(lands=False))
+    for step in steps.split():
+        await world.take(*step.split(":"))
+    assert await world.meet() and machine.stage(world.task) == stage
+    assert [flag["code"] for flag in outcome_of(machine.replica, task)["flags"]] == flags
+
+
+async def test_a_node_does_not_contradict_a_repair_whose_cause_it_lacks():
+    world, *_ = await begun(STARTS["built-goal"], names="abc")
+    await world.take("a", "object")
+    await world.take("b", "met")
+    await world.meet("ab")
+    second, third = world.machines["b"], world.machines["c"]
+    await third.hear(
+        {k: it for k, it in second.entries.items() if it.header.author == second.node_key}
+    )
+    assert third.node_key not in {entry.header.author for entry in third.entries.values()}
+    assert await world.meet() and third.stage(world.task) == "ready"

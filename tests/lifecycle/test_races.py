@@ -1,0 +1,79 @@
+"""The five rules hold on every short schedule and on long random ones, and notice seeded bugs."""
+
+import pytest
+
+from mesh.features.tasks import reconciler, rival_plans
+from mesh.worknode.lifecycle import history
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import History
+from tests.lifecycle.schedules import every_schedule, play, random_schedule
+from tests.lifecycle.world import STARTS
+from tests.tiers import tiered
+
+
+@pytest.mark.parametrize("depth", tiered([2, 4], quick=1, full=0))
+@pytest.mark.parametrize("start", STARTS)
+async def test_every_short_schedule_holds(start, depth):
+    found = await every_schedule(start, depth)
+    assert len(found) >= 3**depth
+    assert not {steps: broken for steps, broken in found.items() if broken}
+
+
+@pytest.mark.parametrize("first", tiered(range(0, 200, 20), quick=1))
+async def test_long_schedules_hold(first):
+    for seed in range(first, first + 20):
+        schedule, broken = await random_schedule(seed)
+        assert not broken, schedule
+
+
+@pytest.mark.slow
+async def test_new_long_schedules_hold(campaign):
+    for seed in campaign(100):
+        schedule, broken = await random_schedule(seed)
+        assert not broken, schedule
+
+
+@pytest.mark.parametrize(
+    "schedule",
+    [
+        ("approved", "a:conflict a:deliver b:conflict"),
+        ("new", "a:deliver a:attest a:land b:deliver"),
+        ("new", "a:cancel b:ask b:answer"),
+        ("holds", "a:land a:reopen a:deliver b:land"),
+        ("landed", "a:reopen a:deliver a:land a:revert"),
+        ("proposed-goal", "a:cancel b:approve b:work b:work"),
+        ("proposed-goal", "a:reject b:approve b:work"),
+        ("unattended-goal", "a:plan b:plan b:work"),
+        ("unattended-goal", "a:plan b:plan bc:meet ab:meet c:work c:work", "abc"),
+    ],
+    ids=" ".join,
+)
+async def test_known_races_hold(schedule):
+    assert (await play(*schedule))[2] == []
+
+
+def _ends_by_the_clock(fact, delivery, ends=history._ends):
+    return ends(fact, delivery) or (fact.kind is Kind.RETURNED and fact.hlc > delivery.hlc)
+
+
+def _yields_to_a_return(self, fact, completes=History._completes):
+    return completes(self, fact) and all(map(fact.saw, self.of(Kind.RETURNED)))
+
+
+BUGS = {
+    "only_its_delivery": ("running", 2, history, "_ends", _ends_by_the_clock),
+    "decisions_stand": ("built-goal", 2, History, "objections", ()),
+    "landed_is_done": ("approved", 2, History, "_completes", _yields_to_a_return),
+    "one_breakdown": ("unattended-goal", 2, rival_plans, "stray_writes", lambda *_: ()),
+    "next_step": ("new", 3, reconciler, "_check_writes", lambda *_: []),
+    "agreement": ("built-goal", 2, reconciler, "mirror_writes", lambda _: []),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("rule", BUGS)
+async def test_the_enumeration_finds_a_seeded_bug(rule, monkeypatch):
+    start, depth, *bug = BUGS[rule]
+    monkeypatch.setattr(*bug)
+    found = await every_schedule(start, depth)
+    assert any(text.startswith(rule) for broken in found.values() for text in broken)
