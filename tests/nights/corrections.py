@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
+from functools import partial
 from random import Random
 
 import trio
 from attrs import define
 
-from mesh.core.errors import MeshError
-from tests.nights.faults import partition
+from tests.nights.faults import cut_off
 
 _WORD = re.compile(rb"fix-t\d+-\d+")
 _KINDS = ("tell", "now", "edit", "comment")
@@ -64,30 +63,15 @@ class Corrections:
     async def _attend(self, correction, task, nursery):
         night, stages = self.night, _MOMENTS[correction.moment]
         machine = night.machines[correction.machine]
-
-        async def stage():
-            while True:
-                # The task may not have reached this node yet.
-                with suppress(MeshError):
-                    return (await machine.host.do("show", node=task))["stage"]
-                await trio.sleep(1)
-
+        stage = partial(machine.host.stage, task)
         while stages and await stage() not in stages | _ENDED:  # noqa: ASYNC110
             await trio.sleep(2)
         if correction.is_cut_off and await stage() not in _ENDED:
-            nursery.start_soon(self._cut_off)
+            nursery.start_soon(cut_off, night)
         await trio.sleep(correction.delay_s)
         if await stage() not in _ENDED:
             said = await self._make(correction, task, machine.host)
             night.log("person", f"on {machine.name}, {correction.kind} {correction.word}: {said}")
-
-    async def _cut_off(self):
-        night = self.night
-        night.faults_left += 1
-        night.log("FAULT", "partition begins, for a correction")
-        await partition(night, None, 45)
-        night.log("FAULT", "partition is over")
-        night.faults_left -= 1
 
     async def _make(self, correction, task, host):
         """Make a correction, and return what its author learns."""

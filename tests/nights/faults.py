@@ -76,6 +76,15 @@ async def partition(night, _, duration_s):
     night.network.partitions -= 1
 
 
+async def cut_off(night):
+    """Partition the network for something that a person is about to do."""
+    night.faults_left += 1
+    night.log("FAULT", "partition begins, for a person")
+    await partition(night, None, 45)
+    night.log("FAULT", "partition is over")
+    night.faults_left -= 1
+
+
 async def cache_cleaner(night, machine, _):
     """Delete the check folders, once no check is running."""
     while machine.busy:  # noqa: ASYNC110

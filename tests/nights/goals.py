@@ -9,35 +9,43 @@ from random import Random
 from mesh.core.errors import NotFound
 from tests.nights.draw import Task
 
-_TITLE = re.compile(r"(?:part|gap|asks)\d+")
+_TITLE = re.compile(r"(?:part|gap|asks|amends)\d+")
 
 
 class Goal:
     """
-    Half of the nights with an agent have a goal, whose subtasks then become tasks of the night.
+    Most nights with an agent have a goal, whose subtasks then become tasks of the night.
 
     Attributes:
         flaws: The first plan leaves a `gap`, has a `hopeless` subtask, or one that `asks` for its
             file; the judge `mumbles` once.
+        plans: How many breakdowns have been proposed.
         view: What `mesh show` last said of it.
     """
 
     def __init__(self, night):
         random = Random(f"{night.seed} goals")
-        self.night, self.id, self.view, self._runs = night, None, None, 0
-        self.is_drawn = random.random() < 0.5 and night.options.agent is not None
-        self.is_judged = random.random() < 0.8
+        self.night, self.id, self.view, self.plans = night, None, None, 0
+        share = 0.75 if night.setup.is_drawn else 0.5
+        self.is_drawn = random.random() < share and night.options.agent is not None
+        self.is_judged = random.random() < 0.8 or night.setup.is_drawn
         flaws = ("asks", *("gap", "hopeless", "mumbles") * self.is_judged)
         self.flaws = {flaw for flaw in flaws if random.random() < 0.4}
 
     @property
     def is_open(self):
-        return self.is_drawn and (self.view is None or self.view["stage"] != "done")
+        end = "cancelled" if self.night.refusals.made("cancellation") else "done"
+        return self.is_drawn and (self.view is None or self.view["stage"] not in {"done", end})
 
-    async def state(self, host):
+    @property
+    def may_drop_subtasks(self):
+        made = self.night.refusals.made
+        return bool(made("cancellation") or made("breakdown"))
+
+    async def state(self):
         if self.is_drawn:
-            options = {"breakdown": True, "judge": self.is_judged, "set": [["max_retries", "20"]]}
-            self.id = (await host.do("create", title="goal", **options))["id"]
+            options = {} if self.night.setup.is_drawn else {"judge": self.is_judged}
+            self.id = (await self.night.create("goal", breakdown=True, **options))["id"]
             self.night.log("night", f"goal: judged={self.is_judged} {sorted(self.flaws)}")
 
     # -- the agents -----------------------------------------------------------------------------
@@ -61,6 +69,8 @@ class Goal:
             return None
         seen = sorted(path.name for path in program.folder.iterdir() if _TITLE.match(path.name))
         await self.night.pause(1, 20)
+        if "A person has found that the goal is not met" in prompt:
+            return self._plan("amends")
         if prompt.startswith("You are planning"):
             return self._plan("part", *sorted(self.flaws & {"asks", "hopeless"}))
         if self.night.options.setup and not (program.folder / "installed.cache").exists():
@@ -74,8 +84,8 @@ class Goal:
         return f"MET: I saw {' '.join(seen)}."
 
     def _plan(self, *kinds):
-        self._runs += 1
-        titles = [kind if kind == "hopeless" else f"{kind}{self._runs}" for kind in kinds]
+        self.plans += 1
+        titles = [kind if kind == "hopeless" else f"{kind}{self.plans}" for kind in kinds]
         subtasks = [
             {
                 "title": title,

@@ -100,13 +100,17 @@ class Judge:
         about = " ".join(call[0] for call in arguments.get("calls", ())) or about
         night.log(night.clock.process.name, f"{name} {task} {about}".strip() + refusal)
         if name == "landing_receipt" and not refusal and not arguments.get("found"):
-            is_known = self.cancelled.get(task) is machine
+            is_known = self.cancelled.get(task) is machine or night.refusals.is_barred(
+                machine, task
+            )
             self._require(not is_known, "a task that is known to be cancelled never lands", task)
         return True
 
     def on_exit(self, process, code):
         """A command may refuse to start. Once it runs, it ends only when it is told to."""
-        if not process.has_begun:
+        if process.name.endswith(".setup"):
+            self._require(code == 0, "a healthy clone can be set up", process.name)
+        elif not process.has_begun:
             was_stopped = code == 0 and process.stopping and process.stopping.is_set()
             is_allowed = process.began_among_faults or code == 7 or was_stopped
             self._require(is_allowed, "a command starts on a healthy machine", process.name)
@@ -125,13 +129,14 @@ class Judge:
             night.faults_left
             or night.goal.is_open
             or night.reverts.is_open
+            or night.refusals.is_open
             or any(it["stage"] not in _ENDED for it in self.shown.values())
         ):
             await trio.sleep(5)
             calm_s += 0 if night.faults_left else 5
             await self._look()
             is_ended = all(it["stage"] in _ENDED for it in self.shown.values())
-            if is_ended and not night.reverts.is_open:
+            if is_ended and not (night.reverts.is_open or night.goal.is_open):
                 self.all_ended.set()
             if calm_s > CALM_S_MAX:
                 open_ = (it for it in self.shown.values() if it["stage"] not in _ENDED)
@@ -176,11 +181,12 @@ class Judge:
     def _suspicions(self):
         """Yield the invariants that look broken for a task, and for how long they may."""
         night = self.night
+        holder = "a.land" if night.options.has_lander else "a.work"
         landers = [
             process
             for machine in night.machines
             for process in machine.processes
-            if process.has_begun and (night.options.route != "mesh" or process.name == "a.land")
+            if process.has_begun and (night.options.route != "mesh" or process.name == holder)
             if process.name != "a.review"
         ]
         codes = {task: it["wait"]["code"] for task, it in self.shown.items() if it["wait"]}
@@ -221,6 +227,7 @@ class Judge:
             night.reviews.audit(night.tasks[task], view, files)
             night.other_checks.audit(view)
         await night.corrections.audit(self.shown, files)
+        await night.refusals.audit(files)
         self._require(
             not any(name.startswith(BREAKS_CHECK) for name in files),
             "the target passes in the end",
@@ -258,7 +265,10 @@ class Judge:
         is_reported = view["landing"] is not None
         self._require(is_reported or not landings, "every landing is on record", name)
         if view["stage"] != "done":
-            self._require(view["id"] in self.cancelled, "every task is done or cancelled", name)
+            is_dropped = task not in night.planned and night.goal.may_drop_subtasks
+            self._require(
+                view["id"] in self.cancelled or is_dropped, "every task is done or cancelled", name
+            )
             return
         is_carried = night.stacks.is_carried(task.title)
         has_work = task.title in files and (task.title in lines or not task.shares)

@@ -23,6 +23,7 @@ from mesh.core.sessions import Process
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
+from tests.nights.clone_setup import CloneSetup
 from tests.nights.corrections import Corrections
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
@@ -36,6 +37,7 @@ from tests.nights.people import People
 from tests.nights.programs import Agent
 from tests.nights.project import Project
 from tests.nights.push_rates import PushRates
+from tests.nights.refusals import Refusals
 from tests.nights.reports import Reports
 from tests.nights.reuse import Reuse
 from tests.nights.reverts import Reverts
@@ -95,7 +97,8 @@ class Night:
 
     def __init__(self, seed, folder, kinds=None, **options):
         self.seed, self.folder, self.random = seed, folder.resolve(), Random(seed)
-        self.options = evolve(Options.draw(self.random), **options)
+        self.setup = CloneSetup(self)
+        self.options = evolve(self.setup.adapted(Options.draw(self.random)), **options)
         self.planned = draw_tasks(self.random, self.options)
         self.faults = draw_faults(self.random, self.options, kinds)
         self._time = trio.testing.MockClock(autojump_threshold=0)
@@ -113,6 +116,7 @@ class Night:
         self.models = Models(self)
         self.reverts = Reverts(self)
         self.corrections = Corrections(self)
+        self.refusals = Refusals(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -148,14 +152,17 @@ class Night:
             await self.network.start(nursery, homes)
             for machine in self.machines:
                 machine.host = self.network.hosts[machine.name]
+            await self.setup.run()
             await self._leave_work()
             for machine in self.machines:
                 work = self.models.with_options(self.options.work())
                 nursery.start_soon(self._keep_running, machine, work)
+                if self.setup.is_drawn and self.options.route == "mesh":
+                    await trio.sleep(3)  # The first to start becomes the lander.
             if self.options.has_lander:
                 arguments = self.other_checks.lander(self.options.land())
                 nursery.start_soon(self._keep_running, self.machines[0], arguments)
-            if self.reviews.is_drawn and not self.project.is_drawn:
+            if self.reviews.is_drawn and not (self.project.is_drawn or self.setup.is_drawn):
                 nursery.start_soon(self._keep_running, self.machines[0], self.reviews.command())
             for fault in self.faults:
                 nursery.start_soon(self._strike, *fault)
@@ -163,6 +170,7 @@ class Night:
             nursery.start_soon(self.project.attend)
             nursery.start_soon(self.reverts.attend)
             self.corrections.start(nursery)
+            self.refusals.start(nursery)
             if self.site is not None:
                 nursery.start_soon(self.forge.attend)
             await self.judge.watch()
@@ -183,7 +191,7 @@ class Night:
         (self.origin / "hooks").mkdir()
         self.git(self.origin, "config", "receive.autoGc", "false")
         files = "M 644 inline shared\ndata 6\nstart\nM 644 inline .gitignore\ndata 8\n*.cache\n"
-        files += self.reuse.files()
+        files += self.reuse.files() + self.setup.files()
         start = f"commit refs/heads/main\ncommitter T <t@t> 1 +0000\ndata 6\nStart\n{files}"
         self.git(self.origin, "fast-import", "--quiet", stdin=start)
         settings = ("maintenance.auto=false", f"commit.gpgSign={self.options.signs}")
@@ -202,38 +210,45 @@ class Night:
         if self.options.has_gate:
             await host.do("gate_add", name="read", human=True)
         for task in self.planned:
-            # Attempts that are used wrongly are found at once, not when they have run out.
-            fields = [["max_retries", "20"], ["priority", str(self.random.randrange(1, 4))]]
+            priority = ["priority", str(self.random.randrange(1, 4))]
             after = [ids[title] for title in task.after]
-            made = await host.do("create", title=task.title, after=after, set=fields)
+            made = await self.create(task.title, priority, after=after)
             ids[task.title], self.tasks[made["id"]] = made["id"], task
             self.log("night", str(task))
         await self.reviews.add_gates(host)
         await self.models.name_rungs(host)
-        await self.goal.state(host)
-        await self.reverts.state(host)
+        await self.goal.state()
+        await self.reverts.state()
+
+    async def create(self, title, *fields, **options):
+        options |= {**self.setup.place, "set": [*self.setup.retries, *fields]}
+        return await self.machines[0].host.do("create", title=title, **options)
 
     # -- processes ------------------------------------------------------------------------------
 
     async def _keep_running(self, machine, arguments):
         """Start a command, and again whenever it has ended, as a service manager would."""
-        arguments = self.push_rates.command(self.stacks.command(self.project.bare(arguments)))
+        arguments = self.setup.bare(self.project.bare(arguments))
+        arguments = self.push_rates.command(self.stacks.command(arguments))
         while True:
             while machine.ills["down"] or machine.host.calls is None:  # noqa: ASYNC110
                 await trio.sleep(1)
-            pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
-            variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
-            variables |= {"GH_TOKEN": self.site.token(self.forge.user)} if self.site else {}
-            name = f"{machine.name}.{'review' if '--checks' in arguments else arguments[0]}"
-            environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
-            process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
-            self.processes[pid] = process
-            machine.processes.append(process)
-            self.log(name, f"starts: mesh {' '.join(arguments)}")
-            self.clock.start(partial(self._command, process, arguments), process)
-            await process.ended.wait()
-            machine.processes.remove(process)
+            await self.run_command(machine, arguments)
             await self.pause(5, 40)
+
+    async def run_command(self, machine, arguments):
+        pid, home = _FIRST_PID + len(self.processes), str(machine.host.home)
+        variables = {"MESH_HOME": home, "XDG_CACHE_HOME": str(machine.cache)}
+        variables |= {"GH_TOKEN": self.site.token(self.forge.user)} if self.site else {}
+        name = f"{machine.name}.{'review' if '--checks' in arguments else arguments[0]}"
+        environment, is_troubled = {**os.environ, **variables}, bool(self.faults_left)
+        process = VirtualProcess(name, Process(pid, "1"), machine, environment, is_troubled)
+        self.processes[pid] = process
+        machine.processes.append(process)
+        self.log(name, f"starts: mesh {' '.join(arguments)}")
+        self.clock.start(partial(self._command, process, arguments), process)
+        await process.ended.wait()
+        machine.processes.remove(process)
 
     def _command(self, process, arguments):
         code = main._run(App(), arguments)

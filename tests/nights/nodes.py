@@ -20,6 +20,7 @@ from mesh.operations.envelope import dump
 from mesh.operations.version import VERSION
 from mesh.transport.routes import DIRECT, Routes
 from mesh.transport.tcp import DIAL_S_MAX, DialError
+from mesh.worknode.text import id_bytes
 
 LATENCY_S = 0.02
 
@@ -105,6 +106,14 @@ class Host:
             raise NodeError(response["error"], response["status"])
         return response["data"]
 
+    async def stage(self, task):
+        """Return a task's stage once this node has it. That costs far less than `mesh show`."""
+        while True:
+            node = self.calls and self.calls.node
+            if node and (stage := node.tasks.stage(id_bytes(task), node.now().wall_ms)):
+                return stage.value
+            await trio.sleep(1)
+
     def dial(self, caller):
         """Accept a connection, and return the caller's end."""
         near, far = Wire(self.network), Wire(self.network)
@@ -132,6 +141,9 @@ class Network:
                 init_mesh(home, "acme", wall_ms(), node_name=name)
             self.hosts[name] = Host(name, home, self)
             await nursery.start(self.hosts[name].run)
+        await self.agreement()
+
+    async def agreement(self):
         with trio.fail_after(60):
             while not self.agrees():  # noqa: ASYNC110
                 await trio.sleep(0.5)

@@ -12,7 +12,7 @@ class OtherChecks:
     def __init__(self, night):
         self.night = night
         self.is_drawn = Random(f"{night.seed} other-checks").random() < 0.5
-        self.is_drawn &= not night.project.is_drawn
+        self.is_drawn &= not (night.project.is_drawn or night.setup.is_drawn)
 
     def lander(self, arguments):
         """Return the arguments of `mesh land`."""

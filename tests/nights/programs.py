@@ -11,10 +11,12 @@ import trio
 from attrs import define, field, frozen
 
 from mesh.core.sessions import Process
+from tests.nights.clone_setup import trial
 
 #: The files whose presence fails the check, and those that fail only the forge's CI.
 BREAKS_CHECK = "bad-"
 BREAKS_CI = "red-"
+_AGENTS = {"agent", "claude", "codex"}
 
 
 @define(eq=False)
@@ -45,12 +47,18 @@ class Program:
 
     async def _run(self):
         name = Path(self.argv[-1] if self.argv[0] == "sh" else self.argv[0]).name
+        name = name.removeprefix("make ")
         script = {"check": check, "setup": setup, "reviewer": self.night.reviews.review}.get(
             name, partial(self.night.models.run, script=self.night.agent.run)
         )
+        if self.environment.get("MESH_TASK_TITLE", "").startswith("Check: ") and name in _AGENTS:
+            script = partial(self.night.models.run, script=self.night.reviews.review_as_agent)
         with self._scope:
             await trio.lowlevel.checkpoint_if_cancelled()
-            self._code = await self.night.project.script(self, script)(self)
+            is_trial = self.process.name.endswith(".setup")
+            self._code = await (trial if is_trial else self.night.project.script(self, script))(
+                self
+            )
             self._news.set()
 
     def print(self, line):
@@ -185,6 +193,7 @@ class Agent:
             (folder / "ci" / task.title).write_text("work\n")
         await night.pause(1, 20)
         night.reviews.heed(program, task)
+        night.refusals.heed(program, task)
         if b"Be warmer" in program.stdin:
             (folder / f"warm-{task.title}").touch()
         for flaw, prefix in (("breaks_check", BREAKS_CHECK), ("breaks_ci", BREAKS_CI)):

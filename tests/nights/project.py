@@ -64,7 +64,7 @@ class Project:
             return
         self.bare(night.options.work())
         self._push(render(self.values))
-        for machine in night.machines:
+        for machine in () if night.setup.is_drawn else night.machines:
             night.git(machine.clone, "pull", "-q", "--ff-only")
             repository = Repository.open(machine.clone)
             acceptance.accept(repository, self.values)
@@ -99,9 +99,7 @@ class Project:
             return usual
         if Path(program.argv[-1]).name == "check":
             return partial(self._check, usual)
-        if title.startswith("Check: "):
-            return partial(self.night.models.run, script=self._review)
-        if self.change == "task" and title == self._editor and program.folder.exists():
+        if self.is_edited_by(title) and program.folder.exists():
             (program.folder / PATH).write_text(self._changed())
         return usual
 
@@ -114,8 +112,8 @@ class Project:
             self.passes.add((tree, command))
         return code
 
-    async def _review(self, program):
-        return await self.night.reviews.review(program, partial(self.night.models.answer, program))
+    def is_edited_by(self, title):
+        return self.is_drawn and self.change == "task" and title == self._editor
 
     def _is_approved(self):
         return any(

@@ -32,10 +32,10 @@ class Reverts:
         self.is_open, self.ids, self._asked = self.is_drawn, {}, trio.Event()
         self.shown = {}
 
-    async def state(self, host):
+    async def state(self):
         for title in ("regret", "builder") * self.is_drawn:
-            fields, after = [["max_retries", "20"], ["priority", "0"]], list(self.ids.values())
-            self.ids[title] = (await host.do("create", title=title, after=after, set=fields))["id"]
+            after = list(self.ids.values())
+            self.ids[title] = (await self.night.create(title, ["priority", "0"], after=after))["id"]
             self.night.log("night", f"{title}: {self.ids[title][:8]}, conflicts={self.conflicts}")
         if self.is_drawn and self.night.faults:
             self.night.faults_left += 1

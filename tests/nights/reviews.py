@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from functools import partial
 from random import Random
 
 from tests.nights.programs import BREAKS_CHECK
@@ -27,9 +28,10 @@ class Reviews:
 
     def __init__(self, night):
         self.night, self.random = night, Random(f"{night.seed} reviews")
-        self.is_drawn = self.random.random() < 0.35
+        self.is_drawn = self.random.random() < 0.35 or night.setup.is_drawn
         self.picky = {task.title for task in night.planned if self.random.random() < 0.3}
         self.approved, self._reviewed, self._confused = set(), set(), set()
+        self._passed = set()
 
     def command(self):
         setup = ("--worktree", "--setup", "setup") * self.night.options.setup
@@ -38,7 +40,8 @@ class Reviews:
 
     async def add_gates(self, host):
         for task in self.night.tasks if self.is_drawn else ():
-            await host.do("gate_add", name="style", review="Is it brief?", on=task)
+            if not self.night.setup.is_drawn:
+                await host.do("gate_add", name="style", review="Is it brief?", on=task)
             self._reviewed.add(task)
 
     def heed(self, program, task):
@@ -48,6 +51,9 @@ class Reviews:
             self.night.violate("no fact appears twice in a prompt", task.title)
         if count:
             (program.folder / f"brief-{task.title}").touch()
+
+    async def review_as_agent(self, program):
+        return await self.review(program, partial(self.night.models.answer, program))
 
     async def review(self, program, say=None):
         night, folder, prompt = self.night, program.folder, program.stdin.decode()
@@ -71,6 +77,7 @@ class Reviews:
         else:
             answer = "APPROVE: it is brief."
             self.approved.add(commit)
+            self._passed.add(title)
         night.log(key[0], f"reviewer of {title}: {answer!r}")
         (say or program.print)(answer)
         return 0
@@ -79,7 +86,8 @@ class Reviews:
         night, options = self.night, self.night.options
         if options.setup and folder.exists() and not (folder / "installed.cache").exists():
             night.violate("a reviewer's checkout has been set up", title)
-        if options.agent or options.stack:
+        # A lander makes a revert without a run.
+        if (options.agent or options.stack) and not title.startswith("Revert"):
             _, found, outcome = prompt.rpartition("was checked by its worker")
             if not found:
                 night.violate("a reviewer gets the result of the check", title)
@@ -98,7 +106,7 @@ class Reviews:
         """Whether *failure* is that of an early check, and the task's own fault."""
         task = self.night.tasks.get(failure["node"])
         written = {task.title} if task else self.night.reverts.files_of(failure["node"])
-        if not re.match(r"`[\w/]*(check|setup)`", failure.get("reason", "")):
+        if not re.match(r"`[\w/ ]*(check|setup)`", failure.get("reason", "")):
             return False
         own = [run for run in self.night.checks if run.machine == machine.name and run.cause]
         # The manual's limit: the machine's trouble spans both runs on the merge, and then ends.
@@ -109,6 +117,8 @@ class Reviews:
         return is_broken or max(spoiled.values(), default=0) >= 2
 
     def audit(self, task, view, files):
+        if self.night.setup.is_drawn and task.title in files and task.title not in self._passed:
+            self.night.violate("the project's gate applies to all of its tasks", task.title)
         is_due = view["id"] in self._reviewed and task.title in self.picky
         if is_due and view["stage"] == "done" and f"brief-{task.title}" not in files:
             self.night.violate("rejected work never lands", task.title)

@@ -20,6 +20,7 @@ import trio
 from trio._core import _run as trio_run
 
 from cli.commands import landing, work
+from cli.commands.clone_setup import trial
 from mesh.api import calls
 from mesh.api.socket import client
 from mesh.core.errors import Unavailable
@@ -33,6 +34,7 @@ from mesh.worker import execution, shell
 from mesh.worker.clock import Clock
 from mesh.worker.forge import http
 from mesh.worker.git.process import Git, Result
+from mesh.worker.setup import login
 from mesh.worker.watchdog import Watchdog
 from tests.mesh.worker.forge import github_stand_in
 from tests.mesh.worker.forge.front import Request
@@ -81,7 +83,7 @@ class Seams:
             *((module, "perf_counter", clock.now) for module in (calls, inbox, timeslice)),
             (github_stand_in, "now", lambda: time.strftime("%FT%TZ", time.gmtime(clock.wall()))),
             (work, "SYSTEM", clock),
-            *((Clock, name, _bypassed) for name in vars(Clock) if not name.startswith("_")),
+            *((Clock, name, self.system(name)) for name in vars(Clock) if not name.startswith("_")),
             # The node's threads, which would make the order a matter of speed.
             (trio.to_thread, "run_sync", _without_thread),
             (commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call)),
@@ -89,11 +91,11 @@ class Seams:
             (tempfile, "tempdir", str(temporary)),
             # Processes.
             (work, "identity", lambda _: clock.process.identity),
-            *((module, "stop_signals", self.stop_signals) for module in (work, landing)),
+            *((module, "stop_signals", self.stop_signals) for module in (work, landing, trial)),
             (processes, "inspect_process", self.inspect_process),
             (ProcessTree, "members", lambda _: []),
             (Watchdog, "_send", lambda *_: None),
-            *((module, "SupervisedProcess", self.program) for module in (execution, shell)),
+            *((module, "SupervisedProcess", self.program) for module in (execution, shell, login)),
             (fcntl, "flock", self.flock),
             *((sys, name, Console(self.night)) for name in ("stdout", "stderr")),
             (masking, "WITHHELD", {}),
@@ -108,6 +110,16 @@ class Seams:
             for owner, name, value in replaced:
                 stack.enter_context(patch.object(owner, name, value))
             yield
+
+    def system(self, name):
+        """Return a method of the system's clock, which only `mesh setup` may use."""
+
+        def method(_, *arguments):
+            is_setup = self.clock.process and self.clock.process.name.endswith(".setup")
+            assert is_setup, "the worker uses the system's clock, not the one that it was given"
+            return getattr(self.clock, name)(*arguments)
+
+        return method
 
     # -- processes ------------------------------------------------------------------------------
 
@@ -272,10 +284,6 @@ async def _without_thread(function, *arguments, **_):
     with trio.CancelScope(shield=True):
         await trio.sleep(0.001)
     return function(*arguments)
-
-
-def _bypassed(*_):
-    raise AssertionError("the worker uses the system's clock, not the one that it was given")
 
 
 def _subcommand(argv):
