@@ -64,6 +64,8 @@ class WaitReason(Enum):
     TURN = auto()
     #: Someone whom the caller does not trust wrote some of its instructions.
     UNTRUSTED = auto()
+    #: Concurrent edits of its instructions conflict, and the caller is an unattended agent.
+    CONFLICTING_EDITS = auto()
 
 
 #: These only keep a task from being offered; it can still be claimed by id.

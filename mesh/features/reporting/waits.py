@@ -25,6 +25,7 @@ from mesh.features.reporting.paused_workers import paused_machines, stopped_work
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
+from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.operations.context import Context
@@ -37,6 +38,7 @@ from mesh.worknode.text import id_text, iso
 #: A lander that has had a delivery this long probably hangs. A guess: above most checks' limits.
 STALLED_MS: Final = 3 * 3_600_000
 HELD: Final = "held"
+_BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Stage.REVIEW})
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
     "question": ("waiting for an answer", "mesh answer {task} TEXT"),
@@ -65,6 +67,10 @@ KINDS: Final = {
         "to try again instead: mesh redrive {task}",
     ),
     "failed": ("failed", "see mesh show {task}; to try again: mesh redrive {task}"),
+    "conflicting_edits": (
+        "with conflicting edits",
+        "see mesh show {task}, and keep one version: mesh edit {task} --set FIELD=TEXT",
+    ),
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
     "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
@@ -117,6 +123,11 @@ class Waits:
         """Return why a task waits; None if it is running, finished, or ready with nothing amiss."""
         node, now_ms = self._context.node, self._context.node.now().wall_ms
         stage = node.tasks.stage(task, now_ms)
+        if stage in _BEFORE_A_RUN and (names := conflicting_fields(self._replica, task)):
+            why = (
+                f"concurrent edits of its {' and '.join(names)} conflict, so no agent starts on it"
+            )
+            return self._own("conflicting_edits", task, why)
         if stage in {Stage.REVIEW, Stage.LANDING}:
             return self._delivered(task, stage)
         if stage is Stage.READY:

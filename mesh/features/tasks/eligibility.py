@@ -26,6 +26,7 @@ from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
+from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.returns import turn_obstacle
 from mesh.features.tasks.trust import Trust
@@ -225,10 +226,21 @@ class Eligibility:
             or self._phase(task_id)
             or goal_obstacle(self.context, task_id, runs_agent=self.task_filter.runs_agent)
             or self._repair(task_id)
+            or self._conflict(task_id)
             or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
             or (self._trust.obstacle(task_id) if self._trust else None)
         )
+
+    def _conflict(self, task_id: WorknodeId) -> Obstacle | None:
+        replica = self.context.node.replica
+        if not self.task_filter.runs_agent:
+            return None
+        # A reviewer judges by the instructions of the task that it checks.
+        if names := conflicting_fields(replica, checked_task(replica.store, task_id) or task_id):
+            why = f"waits for a person to resolve conflicting edits of: {', '.join(names)}"
+            return Obstacle(WaitReason.CONFLICTING_EDITS, why)
+        return None
 
     def _repair(self, task_id: WorknodeId) -> Obstacle | None:
         fields = read_fields(self.context.node.replica, task_id)

@@ -16,6 +16,7 @@ from capability.ops import NS_COMMENT, NS_PLAIN, NS_WORK
 from crdt.cells import LOG, REGISTER, SET, Dot, DotCell, RegisterCell, dot_entry
 from crdt.classes import define, field
 from crdt.codec import encode
+from crdt.text import has_conflict
 from mesh.core import sessions
 from mesh.core.workers import is_job_session
 from mesh.features.agents.registry import agent_of, session_name
@@ -32,7 +33,7 @@ from mesh.worknode.record import Worknode
 from mesh.worknode.task_messages import task_messages
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import Json, to_json
-from mesh.worknode.text_versions import MARKS
+from mesh.worknode.text_versions import MARKS, VERSION_CELLS
 
 #: A log in the work namespace, to which a worker adds what its run has been given.
 SEEN: Final = "_seen"
@@ -150,6 +151,13 @@ def _mappings(record: Worknode, ns: int, name: str) -> Iterator[tuple[Dot, int, 
 
 def _texts(value: Json) -> list[str]:
     return [item for item in value if isinstance(item, str)] if isinstance(value, list) else []
+
+
+def conflicting_fields(replica: Replica, task: WorknodeId) -> list[str]:
+    """Return the instructions that have both versions of concurrent edits, between markers."""
+    fields = read_fields(replica, task)
+    edited = (name for name in TEXTS if VERSION_CELLS.get(name) in fields.cells)
+    return [name for name in edited if has_conflict(fields.register(NS_PLAIN, name))]
 
 
 def version_of(replica: Replica, task: WorknodeId, claim: Step) -> Version | None:
