@@ -56,12 +56,14 @@ _HELPING: Final = evolve(
     regions=("us-east", "eu"),
     load=Load(0, 0, intruders=0, regional_agents=2, tasks=(("us-east", 10),), work_s=90.0),
 )
-#: Idle agents want the same few tasks, on a network that sometimes delays a claim.
+#: Idle agents want the same few tasks, on a network that sometimes delays a claim. More than
+#: two nodes would give each other a head start.
 _SLOW_RACE: Final = evolve(
     _CALM,
+    nodes=2,
     latency="heavy-tail",
     regions=("eu",),
-    load=Load(0, 0, intruders=0, regional_agents=10, tasks=(("eu", 10),), work_s=10.0),
+    load=Load(0, 0, intruders=0, regional_agents=30, tasks=(("eu", 30),), work_s=10.0),
 )
 #: The same, but the helpers need a grant first.
 _DELEGATION: Final = evolve(_HELPING, minutes=2.0, load=evolve(_HELPING.load, is_confined=True))
@@ -377,6 +379,17 @@ DRILLS: Final[dict[str, Drill]] = {
         ),
         ("few lost claims", "started once"),
         seed=1,
+    ),
+    "shares forgotten": Drill(
+        "machines that are apart take the same tasks (`mesh.engine.claimants`)",
+        plant("mesh.engine.claimants:Claimants", "shares", always_return(None)),
+        evolve(
+            _HELPING,
+            regions=("eu",),
+            strikes=(Strike(50 * SECOND_US, 120 * SECOND_US, "halves", (0, 1)),),
+            load=evolve(_HELPING.load, regional_agents=1, tasks=(("eu", 120),), work_s=10.0),
+        ),
+        ("shares kept",),
     ),
     "progress not gossiped": Drill(
         "task progress reaches peers only through the log (`mesh.swarm.progress`)",

@@ -21,6 +21,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import dot_entry
 from mesh.core.inputs import SOFT, Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
+from mesh.engine.claimants import Claimants
 from mesh.swarm.offers import Offers, is_holder_unresponsive
 from mesh.swarm.regions import IdleAgents
 from mesh.worknode.backlog import Backlog
@@ -28,7 +29,7 @@ from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS
 from simulations.checkers.fresh_progress import REPORT_S, FreshProgress
 from simulations.checkers.idle_agents import NoIdleAgents
-from simulations.checkers.starts import FewLostClaims, StartedOnce
+from simulations.checkers.starts import FewLostClaims, SharesKept, StartedOnce
 from simulations.delegation import DelegationLoad, may_claim
 from simulations.homes import swarm_of
 from simulations.latency import WAN_MS
@@ -82,9 +83,11 @@ class WorkSharingLoad(Watcher):
     ended_s: float = 0.0
     starts: StartedOnce = field(init=False)
     lost: FewLostClaims = field(init=False)
+    shares: SharesKept = field(init=False)
     _idle_checker: NoIdleAgents = field(init=False)
     _idle: dict[int, dict[str, RegionalAgent]] = field(factory=dict)
     _backlogs: dict[int, Backlog] = field(factory=dict)
+    _claimants: dict[int, Claimants] = field(factory=dict)
     _waiting: dict[int, IdleAgents] = field(factory=dict)
     _requests: dict[tuple[int, int], RegionalAgent] = field(factory=dict)
     _finished: set[WorknodeId] = field(factory=set)
@@ -92,11 +95,12 @@ class WorkSharingLoad(Watcher):
     def __attrs_post_init__(self) -> None:
         self.random = Random(self.world.random.getrandbits(64))
         self._idle_checker, self.starts = NoIdleAgents(self.world), StartedOnce(self.world)
+        self.shares = SharesKept(self.world)
         agents = self.per_host * len(self.world.hosts)
         self.lost = FewLostClaims(self.world, tasks=sum(self.tasks.values()), agents=agents)
 
     def start(self) -> None:
-        for watcher in (self, self.starts, self.lost):
+        for watcher in (self, self.starts, self.lost, self.shares):
             self.world.watch.add(watcher)
         if self.progress_checker is not None:
             self.world.watch.add(self.progress_checker)
@@ -126,7 +130,7 @@ class WorkSharingLoad(Watcher):
     def _make_tasks(self) -> None:
         self.began_s = self.world.now_s
         for region, count in self.tasks.items():
-            host = next(host for host in self.world.hosts if host.region == region)
+            host = next(host for host in self.world.hosts if region in {"", host.region})
             root = swarm_of(host, region) if self.delegation else host.running.replica.store.root
             for number in range(count):
                 key = f"{region} {number}".encode()
@@ -139,6 +143,7 @@ class WorkSharingLoad(Watcher):
         found = self._backlogs.get(host.number)
         if found is None or found.store is not store:
             found = self._backlogs[host.number] = Backlog(store)
+            self._claimants[host.number] = Claimants()
         return found
 
     # -- waiting --------------------------------------------------------------------------------
@@ -191,7 +196,8 @@ class WorkSharingLoad(Watcher):
     def _offers(self, host: Host) -> Offers:
         backlog, beats = self.backlog(host), host.running.machines.beats
         far = {name: WAN_MS.get(frozenset((host.region, name)), 0.0) for name in self.tasks}
-        offers = Offers(beats, backlog, host.now, self.random, far=far)
+        shares = partial(self._claimants[host.number].shares, host.running.replica, beats, host.now)
+        offers = Offers(beats, backlog, host.now, far=far, shares=shares)
         if self.stays_home:
             offers.wanted = lambda task: not offers.is_elsewhere(task)
         elif self.delegation is not None:
@@ -257,6 +263,7 @@ class WorkSharingLoad(Watcher):
         assert agent.task is not None, "the agent has not requested a task"
         if self._is_holder(agent):
             self.starts.begin(agent.host, agent.task)
+            self.shares.begin(agent.host, agent.task, self.backlog(agent.host))
             work_s = self.work_s * self.random.uniform(0.8, 1.2)
             self.world.after(round(work_s * 1_000_000), self._end, agent)
             self._report(agent, agent.task, 1)

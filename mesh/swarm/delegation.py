@@ -25,7 +25,7 @@ from crdt.cells import REGISTER, RegisterCell, dot_entry
 from crdt.classes import define, field, frozen
 from mesh.core.inputs import IssueGrant, Now, Revoke
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.selection import weight
+from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
 

@@ -10,7 +10,9 @@ agents have left.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from random import Random
+from itertools import islice, takewhile
+
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from crdt.cells import dot_entry
@@ -18,7 +20,8 @@ from crdt.classes import define, field
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_help_with
-from mesh.swarm.selection import choose, missing
+from mesh.swarm.selection import choose, head_start_s, missing
+from mesh.swarm.shares import Shares
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
 
@@ -51,7 +54,6 @@ class Offers:
     beats: Beats
     backlog: Backlog
     now: Now
-    random: Random
     wanted: Callable[[WorknodeId], bool] = _is_any
     #: The distance to other regions.
     far: Mapping[str, float] = field(factory=dict)
@@ -59,6 +61,8 @@ class Offers:
     under: WorknodeId | None = None
     #: Sets of tasks for which *wanted* is false; they too only save time.
     besides: Sequence[set[WorknodeId]] = ()
+    #: Returns the shares of the backlog, if any of their machines is out of reach.
+    shares: Callable[[], Shares | None] = lambda: None
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
@@ -129,16 +133,18 @@ class Offers:
             waits: Whether the caller will ask again if it gets no task.
             ignore_regions: Whether the caller asks only for one subtree; regions are then ignored.
         """
-        if not self.beats.region or ignore_regions:
-            return self._choose(self.everywhere()), 0.0
-        task = self._choose(self.local_tasks())
-        if task is not None:
+        is_anywhere = not self.beats.region or ignore_regions
+        task = self._choose(Offers.everywhere if is_anywhere else Offers.local_tasks)
+        if task is not None and waits and waited_ms:
+            # Whatever has woken this caller has woken the idle agents of all nodes.
+            return task, head_start_s(self.beats, self.backlog, task, self.now)
+        if task is not None or is_anywhere:
             return task, 0.0
         task, pause = self._from_overloaded_region(waited_ms)
         if task is not None or (waits and not has_waited_enough(self.beats, waited_ms)):
             return task, pause
         # Include tasks with an unresponsive holder, whose whole region may be gone.
-        return self._choose(self.everywhere()), 0.0
+        return self._choose(Offers.everywhere), 0.0
 
     def elsewhere(self) -> Choice:
         """
@@ -150,17 +156,40 @@ class Offers:
         task, pause = self._from_overloaded_region(0)
         if task is not None:
             return task, pause
-        return next(filter(self.is_elsewhere, self.everywhere()), None), 0.0
+        return self._choose(lambda it: filter(it.is_elsewhere, it.everywhere())), 0.0
 
-    def _choose(self, offered: Iterator[WorknodeId]) -> WorknodeId | None:
-        return choose(self.beats, self.backlog, offered, self.now, self.random)
+    def _choose(self, listing: Callable[[Offers], Iterator[WorknodeId]]) -> WorknodeId | None:
+        if (shares := self.shares()) is None:
+            tasks = self._equal(listing(self), _is_any)
+        else:
+            # Whose a task is costs less to find out than whether it is wanted.
+            equal = self._equal(listing(evolve(self, wanted=_is_any)), self.wanted)
+            tasks = shares.next_tasks(equal, self.wanted)
+        return choose(self.beats, self.backlog, tasks, self.now)
+
+    def _equal(
+        self, tasks: Iterator[WorknodeId], wanted: Callable[[WorknodeId], bool]
+    ) -> Iterator[WorknodeId]:
+        """Yield the first wanted task, and those that follow it with the same priority."""
+        if (first := next(filter(wanted, tasks), None)) is not None:
+            priority = self.backlog.priority(first)
+            yield first
+            yield from takewhile(lambda task: self.backlog.priority(task) == priority, tasks)
+
+    def _least_urgent(self, region: str) -> Iterator[WorknodeId]:
+        last = self.backlog.ready(self.now.wall_ms, (region,), from_last=True)
+        if (shares := self.shares()) is None:
+            return filter(self.wanted, last)
+        # A share is worked on from its beginning, since the other side takes it from the end.
+        equal = list(islice(self._equal(last, self.wanted), shares.searched_max))
+        return shares.next_tasks(reversed(equal), self.wanted)
 
     def _from_overloaded_region(self, waited_ms: int) -> Choice:
         beats, backlog, now = self.beats, self.backlog, self.now
         for region in overloaded_regions(
             beats, backlog, now, distances=self.far, waited_ms=waited_ms
         ):
-            choice = task_to_help_with(beats, backlog, region, now, self.wanted)
+            choice = task_to_help_with(beats, backlog, self._least_urgent(region), now)
             if choice is not None:
                 return choice
         return None, 0.0

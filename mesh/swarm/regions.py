@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from heapq import nsmallest
 from itertools import islice
 from typing import Final
@@ -19,7 +19,8 @@ from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import MISSED_MIN, Beats
-from mesh.swarm.selection import competitors, weight
+from mesh.swarm.selection import competitors
+from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
 
 #: Helpers choose among this many of the least urgent tasks, because a region's own agents start
@@ -131,16 +132,15 @@ def _has_more(backlog: Backlog, region: str, idle: int, now: Now) -> bool:
 
 
 def task_to_help_with(
-    beats: Beats, backlog: Backlog, region: str, now: Now, wanted: Callable[[WorknodeId], bool]
+    beats: Beats, backlog: Backlog, last: Iterable[WorknodeId], now: Now
 ) -> tuple[WorknodeId, float] | None:
     """
     Choose a ready task labelled for another location, and the seconds to wait to claim it.
 
-    *region* is that label, such as `eu`. The task is one of the least urgent there. Rendezvous
+    The task is one of the first in *last*, which has the least urgent ones there. Rendezvous
     hashing gives each competing node, including those in that location, a share of the tasks. A
     node takes its own share at once, and leaves the others time to take theirs. Cost: O(nodes).
     """
-    last = filter(wanted, backlog.ready(now.wall_ms, (region,), from_last=True))
     own, others = beats.signer.public, competitors(beats, backlog, now)
     # Few nodes rank ahead where this node's hash is low, so only those tasks need counting.
     shares = nsmallest(

@@ -3,18 +3,15 @@ Task selection: which of the offered tasks a node claims, so that nodes rarely p
 
 A node without competitors takes the tasks strictly in order. Otherwise the first few tasks of the
 best priority are divided among the nodes with idle workers by rendezvous hashing, which needs no
-messages, and each node starts with its own share. During a partition both sides work on the same
-backlog, so the shares of unreachable nodes are left until last.
-
-Source: Thaler, Ravishankar, "Using name-based mappings to increase hit rates", 1998.
+messages, and each node starts with its own share. A node that has none gives the owner a head
+start. While machines are out of reach, `mesh.swarm.shares` first narrows the tasks down.
 """
 
 from __future__ import annotations
 
-import hashlib
+import math
 from collections.abc import Collection, Iterable, Iterator
-from itertools import chain, islice, takewhile
-from random import Random
+from itertools import chain, islice
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
@@ -22,25 +19,24 @@ from crdt.cells import dot_entry
 from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
+from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
 
-#: A node is assumed to be still choosing tasks for this long after a claim, in ms.
-_CONTENTION_MS: Final = 1_000
 #: Time for a claim to reach linked nodes, in seconds. An estimate: ten times a LAN's worst case.
 PROPAGATION_S: Final = 0.1
 #: Above this many nodes not every pair is linked, and a claim takes several hops. An estimate: five
 #: intercontinental hops, or two and a graft.
 PAIRS_NODES_MAX: Final = 16
 MULTI_HOP_PROPAGATION_S: Final = 0.5
-#: A node unheard for longer than this is considered gone rather than away.
-_GONE_S: Final = 3_600.0
 #: Missed heartbeats after which a node is away.
-_PARTITIONED_BEATS: Final = 2
+AWAY_BEATS: Final = 2
 #: Equally urgent tasks searched for this node's share. An estimate: an hour's work for one node.
 _SHARED_MAX: Final = 256
 #: Tasks per competing node among which a connected node looks for its own; it finds one 99.97 % of
 #: the time.
 _WINDOW_PER_NODE: Final = 8
+#: Idle workers wake within this time of hearing of a new task.
+_WAKE_S: Final = 0.1
 #: A node that has claimed a task within this time is expected to claim again. A guess.
 _ACTIVE_MS: Final = 60_000
 
@@ -56,25 +52,12 @@ def propagation_s(beats: Beats) -> float:
 
 
 def choose(
-    beats: Beats, backlog: Backlog, offered: Iterator[WorknodeId], now: Now, random: Random
+    beats: Beats, backlog: Backlog, equal: Iterator[WorknodeId], now: Now
 ) -> WorknodeId | None:
-    """
-    Choose one of the top-priority tasks in *offered* that other nodes are unlikely to pick.
-
-    *offered* is sorted by urgency. Returns None if it is empty.
-    """
-    best = next(offered, None)
+    """Choose one of the *equal* tasks that other nodes are unlikely to pick; None without any."""
+    best = next(equal, None)
     if best is None:
         return None
-    priority = backlog.priority(best)
-    equal = takewhile(lambda task: backlog.priority(task) == priority, offered)
-    partitioned = _partitioned(beats, backlog, now)
-    if partitioned:
-        shared = [best, *islice(equal, _SHARED_MAX)]
-        nodes = [beats.signer.public, *beats.heard]
-        own = [task for task in shared if _owner(task, nodes) not in partitioned]
-        # Any node may take the leftovers, so randomize to avoid the other side's choice.
-        return random.choice(own[: 1 + _recent_claim_count(beats, backlog, now)] or shared)
     rivals = competitors(beats, backlog, now)
     if not rivals:
         return best
@@ -108,10 +91,21 @@ def _own_share(
     return min(skipped)[1]
 
 
-def _partitioned(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
-    """Return the recently unreachable nodes, which may be claiming the same tasks as this one."""
-    lost = missing(beats, backlog, now)
-    return {key for key in lost if (beats.last_heard_s(key, now) or _GONE_S) < _GONE_S}
+def head_start_s(beats: Beats, backlog: Backlog, task: WorknodeId, now: Now) -> float:
+    """
+    Return how long to leave *task* to the idle nodes that rank ahead of this one.
+
+    They may all be unable to take it, so the time grows only with the logarithm of their number.
+    """
+    region, own = backlog.region(task), weight(beats.signer.public, task)
+    idle = [
+        key
+        for key, place in beats.alive(now).items()
+        if (beat := beats.last_beat(key)) and beat.idle and (not region or place in {"", region})
+    ]
+    # Between two nodes, a lost claim costs less than the wait.
+    ahead = sum(weight(key, task) < own for key in idle) if idle[1:] else 0
+    return (_WAKE_S + propagation_s(beats)) * math.log2(1 + ahead)
 
 
 def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
@@ -120,22 +114,8 @@ def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
 
     Peers that have claimed tasks but were not heard from since start-up are included.
     """
-    gone = beats.not_heard_for(_PARTITIONED_BEATS * beats.beat_ms, now)
+    gone = beats.not_heard_for(AWAY_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
-
-
-def _owner(task: WorknodeId, nodes: list[NodeKey]) -> NodeKey:
-    return min(nodes, key=lambda key: weight(key, task))
-
-
-def weight(node: NodeKey, item: bytes) -> bytes:
-    """Return the rendezvous hash of a node and an item; the node with the lowest hash wins."""
-    return hashlib.blake2b(node + item, digest_size=8).digest()
-
-
-def _recent_claim_count(beats: Beats, backlog: Backlog, now: Now) -> int:
-    """Count the task claims that other nodes have made within the last second."""
-    return len(_recent_claimants(beats, backlog, now.wall_ms - _CONTENTION_MS))
 
 
 def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:

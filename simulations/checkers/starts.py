@@ -14,14 +14,21 @@ from typing import TYPE_CHECKING, ClassVar, Final
 from attrs import define, field
 
 from capability.ids import WorknodeId
+from mesh.swarm.shares import weight
 from simulations.checkers.checker import Checker
 
 if TYPE_CHECKING:
+    from mesh.worknode.backlog import Backlog
     from simulations.host import Host
     from simulations.world import World
 
 #: Lost claims per task, while there are more tasks than agents.
 LOST_SHARE_MAX: Final = 0.1
+#: Starts that repeat another side's, while the shares last; and the fewest that are judged.
+REPEATED_SHARE_MAX: Final = 0.05
+_JUDGED_MIN: Final = 40
+#: The time in which a node notices a partition: two heartbeats, and a late one.
+_NOTICED_S: Final = 45.0
 
 
 def components_of(world: World) -> dict[int, int]:
@@ -103,3 +110,39 @@ class FewLostClaims(Checker):
             what = f"{self.avoidable} claims lost a race, too many for {self.tasks} tasks"
             is_few = self.avoidable <= LOST_SHARE_MAX * self.tasks
             self.require(self.world.hosts[0], what, that=is_few)
+
+
+@define(eq=False)
+class SharesKept(Checker):
+    """Checks that hosts which have worked together rarely start the same tasks while apart."""
+
+    NAME: ClassVar[str] = "shares kept"
+
+    #: The starts during partitions until a share ran out, and those that another host had made.
+    count: int = 0
+    repeated: int = 0
+    _starters: dict[WorknodeId, int] = field(factory=dict)
+    _known: set[int] = field(factory=set)
+    _apart_since_s: float | None = None
+    _has_run_out: bool = False
+
+    def begin(self, host: Host, task: WorknodeId, backlog: Backlog) -> None:
+        """Count that an agent on *host* starts *task*."""
+        world = self.world
+        was_cut = world.network.conditions.path_changes
+        if not was_cut or len(set(components_of(world).values())) == 1:
+            self._known.add(host.number)
+            self._apart_since_s = None
+            return
+        self._apart_since_s = self._apart_since_s or world.now_s
+        keys = [other.signer.public for other in world.hosts]
+        left = backlog.ready(host.now.wall_ms, (backlog.region(task),))
+        owners = (min((weight(key, other), key) for key in keys)[1] for other in left)
+        self._has_run_out = self._has_run_out or host.signer.public not in owners
+        is_noticed = world.now_s - self._apart_since_s >= _NOTICED_S
+        if is_noticed and len(self._known) == len(keys) and not self._has_run_out:
+            self.count += 1
+            self.repeated += self._starters.setdefault(task, host.number) != host.number
+            is_few = self.repeated < REPEATED_SHARE_MAX * max(self.count, _JUDGED_MIN)
+            what = f"{self.repeated} of {self.count} tasks were also started beyond a partition"
+            self.require(host, what, that=is_few)

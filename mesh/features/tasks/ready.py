@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
-from random import SystemRandom
 from typing import Final, TypedDict
 
 import trio
 
 from capability.ids import WorknodeId
 from capability.permissions import APPROVE
+from mesh.engine.claimants import Claimants
 from mesh.features.agents.authority import has_anywhere
 from mesh.features.agents.claim_views import (
     Caller,
@@ -58,7 +59,8 @@ def offers(context: Context, task_filter: TaskFilter) -> Offers:
     node, eligibility = context.node, Eligibility(context, task_filter)
     wanted = eligibility.accepts, node.distances(), eligibility.under
     refused = eligibility.refusals.sets if eligibility.refusals else ()
-    return Offers(node.beats, node.tasks, node.now(), SystemRandom(), *wanted, refused)
+    shares = partial(node.services.get(Claimants).shares, node.replica, node.beats, node.now())
+    return Offers(node.beats, node.tasks, node.now(), *wanted, refused, shares)
 
 
 def offered(context: Context, task_filter: TaskFilter = ALL_TASKS) -> Iterator[WorknodeId]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from random import Random
-
 from capability.ids import WorknodeId
 from mesh.core.inputs import Idle
 from mesh.swarm.offers import Offers
@@ -16,7 +14,7 @@ def picks(host: Host, count: int) -> list[WorknodeId]:
     """Return what *count* workers select before any claim has been replicated."""
     backlog, found = Backlog(host.running.replica.store), []
     for _ in range(count):
-        offers = Offers(host.running.machines.beats, backlog, host.now, Random(0))
+        offers = Offers(host.running.machines.beats, backlog, host.now)
         task, _ = offers.best(waited_ms=0, waits=True)
         assert task is not None
         backlog.promised.add(task)
@@ -35,3 +33,17 @@ def test_nodes_with_idle_workers_pick_disjoint_tasks() -> None:
         scene.world.deliver(host, Idle(33))
     scene.run(2)
     assert len({task for host in scene.world.hosts for task in picks(host, 33)}) == 99
+
+
+def test_idle_nodes_leave_one_task_to_its_owner_and_a_busy_one_never_waits() -> None:
+    scene = Scene.of(4, latency_ms=1, tasks=1)
+    for host in scene.world.hosts:
+        scene.world.deliver(host, Idle(1))
+    scene.run(2)
+    offers = [
+        Offers(host.running.machines.beats, Backlog(host.running.replica.store), host.now)
+        for host in scene.world.hosts
+    ]
+    first, second, *_, last = sorted(it.best(waited_ms=1, waits=True)[1] for it in offers)
+    assert first == 0 < second < last < 1
+    assert {it.best(waited_ms=0, waits=True) for it in offers} == {(scene.tasks[0], 0)}
