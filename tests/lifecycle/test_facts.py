@@ -9,6 +9,7 @@ from mesh.core.writes import Append
 from mesh.features.landing.revert_records import merges_of
 from mesh.features.reporting.outcomes import outcome_of
 from mesh.features.tasks.reconciler import reconcile
+from mesh.operations.context import Context
 from mesh.worknode.lifecycle.facts import HISTORY, Kind, encode_fact
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
@@ -128,3 +129,18 @@ async def test_a_node_does_not_contradict_a_repair_whose_cause_it_lacks():
     )
     assert third.node_key not in {entry.header.author for entry in third.entries.values()}
     assert await world.meet() and third.stage(world.task) == "ready"
+
+
+async def test_a_repeated_status_leaves_an_approved_task_done():
+    world, machine, _ = await begun(Start("deliver approve", gate={"human": True}, lands=False))
+    await machine.call("update", node=world.task, status="completed")
+    assert machine.stage(world.task) == "done" and world.delivered(machine)
+
+
+async def test_a_goal_keeps_the_reason_of_a_cancellation_that_its_judge_has_missed():
+    world, machine, task = await begun(STARTS["built-goal"])
+    await machine.call("cancel", node=world.task, reason="Not this year")
+    await world.take("b", "met")
+    assert await world.meet()
+    fields = Context(machine, is_running=True).view(task)["fields"]
+    assert (fields["status"], fields["close_reason"]) == ("cancelled", "Not this year")

@@ -41,6 +41,14 @@ async def test_new_long_schedules_hold(campaign):
         ("new", "a:cancel b:ask b:answer"),
         ("holds", "a:land a:reopen a:deliver b:land"),
         ("landed", "a:reopen a:deliver a:land a:revert"),
+        # Mergify 3212 and 5113, Evergreen 6325 and 2028: a close or a return raced with the merge.
+        ("pull-request", "a:merge b:feedback b:deliver b:propose"),
+        ("pull-request", "a:cancel b:feedback b:deliver b:propose"),
+        ("pushed", "b:cancel a:land"),
+        ("pushed", "b:conflict b:deliver b:land"),
+        # Beads 865 and 911, Dex 111: a stale machine reopened what was closed.
+        ("no-target", "a:deliver a:approve b:ask b:answer"),
+        ("running", "b:cancel a:fail a:deliver", "ab", "b"),
         ("proposed-goal", "a:cancel b:approve b:work b:work"),
         ("proposed-goal", "a:reject b:approve b:work"),
         ("unattended-goal", "a:plan b:plan b:work"),

@@ -40,8 +40,8 @@ class Kind(IntEnum):
     RETURNED = 4
     #: The entry's result completes the task; with a `landing`, and what a revert needs of it.
     ACCEPTED = 5
-    #: A caller set the `status`. `reopens` is the last attempt of a task that was done, and
-    #: `finished` lists the tasks that were done below a cancelled one.
+    #: A caller set the `status`. `reopens` is the last attempt of a task that was done. A
+    #: cancellation has its `reason`, and lists the tasks below that were `finished`.
     DECIDED = 6
     #: A node cancelled the task by a rule; as a `stray` if its breakdown does not run.
     DROPPED = 7

@@ -129,7 +129,7 @@ class History:
     def current(self) -> Delivery | None:
         """The delivery that has completed the task, or else the one that is in line to."""
         done, merged = self.completion, self.landing.get("merged")
-        if done is not None and not done.is_legacy:
+        if done is not None and not done.is_legacy and done.kind is not Kind.DECIDED:
             named = self.deliveries.get(done.about)
         else:
             waiting = filter(self._is_waiting, reversed(list(self.deliveries.values())))
@@ -190,9 +190,11 @@ class History:
         standing = [fact for fact in self.stored if self._completes(fact)]
         if legacy := legacy_completion(self.record, self.state, self._explained):
             standing.append(legacy)
-        return max(
-            standing, key=lambda it: (bool(landing_in(it).get("merged")), it.place), default=None
-        )
+
+        def rank(fact: Fact) -> tuple[object, ...]:
+            return bool(landing_in(fact).get("merged")), fact.kind is not Kind.DECIDED, fact.place
+
+        return max(standing, key=rank, default=None)
 
     def _completes(self, fact: Fact) -> bool:
         if fact.kind is Kind.ACCEPTED:

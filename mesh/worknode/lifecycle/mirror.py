@@ -17,7 +17,7 @@ from mesh.worknode.delivery import DELIVERED, LAND, LANDED, RESULT
 from mesh.worknode.lifecycle.facts import Kind
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
-from mesh.worknode.lifecycle.writer import HistoryWriter, status_write
+from mesh.worknode.lifecycle.writer import REASON, HistoryWriter, status_write
 from mesh.worknode.record import CLOSED
 from mesh.worknode.task_state import CANCELLED, COMPLETED, FAILED
 from mesh.worknode.text import from_json, to_json
@@ -50,8 +50,9 @@ def _status_writes(writer: HistoryWriter, history: History, released: History) -
         status, is_shown = "in_progress", False
     else:
         is_shown = status in {state.status, FAILED, ""}
-    if status != COMPLETED and state.status == COMPLETED and history.register("close_reason"):
-        return [status_write(task, status), SetRegister(task, NS_PLAIN, "close_reason", None)]
+    if status != COMPLETED and state.status == COMPLETED and history.register(REASON):
+        reason = history.cancellation and history.cancellation.data.get("reason")
+        return [status_write(task, status), SetRegister(task, NS_PLAIN, REASON, from_json(reason))]
     return [] if is_shown else [status_write(task, status)]
 
 

@@ -32,6 +32,8 @@ from mesh.worknode.text import Json, from_json
 
 #: The items below a task that its cancellation reads. With more, the clock decides what came later.
 _BELOW_MAX: Final = 2_000
+REASON: Final = "close_reason"
+_REASON_CHARACTERS_MAX: Final = 4_000
 
 
 def status_write(item: WorknodeId, status: Value) -> Write:
@@ -163,7 +165,7 @@ class HistoryWriter:
             is_status = isinstance(write, SetRegister) and (write.ns, write.name) == STATUS
             # An import dates its writes back, in order to be judged by the clock.
             if isinstance(write, SetRegister) and is_status and not facts and write.at_ms is None:
-                return self._decided(write.value if isinstance(write.value, str) else "")
+                return self._decided(write.value if isinstance(write.value, str) else "", batch)
         return []
 
     def _finished(self, finish: FinishTask, logs: set[int]) -> list[Write]:
@@ -178,15 +180,18 @@ class HistoryWriter:
             return []
         return self.fact(Kind.ACCEPTED, self.history.current)
 
-    def _decided(self, status: str) -> list[Write]:
+    def _decided(self, status: str, batch: Sequence[Write]) -> list[Write]:
         state = self.store.task_state(self.task)
         is_requeued = status in FREE and (state.claims or state.is_ended)
         if checked_task(self.store, self.task) or not (is_requeued or self._is_tracked()):
             return []
+        texts = (it.value for it in batch if isinstance(it, SetRegister) and it.name == REASON)
+        reason = next((it[:_REASON_CHARACTERS_MAX] for it in texts if isinstance(it, str)), None)
         is_reopened = status != COMPLETED and self.history.completion is not None
         return self.fact(
             Kind.DECIDED,
             status=status,
+            reason=reason,
             reopens=state.highest_attempt if is_reopened else None,
             finished=self._finished_below() if status == CANCELLED else None,
         )
