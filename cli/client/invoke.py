@@ -114,7 +114,9 @@ def execute(
         return _follow(app, operation, args)
     if operation.acts or args.get("mine") or _names_caller(args):
         _identify(app, operation, args)
-    if operation.name in _IN_PROJECT and "under" not in args and (project := linked_project()):
+    # The node places what a confined command creates: below its task, or among the follow-ups.
+    is_placed = "under" in args or (operation.name == "create" and "MESH_CONFINED" in os.environ)
+    if operation.name in _IN_PROJECT and not is_placed and (project := linked_project()):
         args["under"] = project
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])

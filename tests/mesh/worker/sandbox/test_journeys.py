@@ -188,3 +188,14 @@ def test_planner_implementer_and_reviewer_are_confined(site):
     ]
     runs.append(site.machine.run("land", "main", "--sandbox", cwd=site.clone))
     assert "✓ landed" in runs[-1].stdout, [run.stdout + run.stderr for run in runs]
+
+
+def test_a_confined_command_proposes_a_follow_up_in_a_linked_clone(site):
+    site.start_node()
+    project = site.machine.ok("create", "Shop", "--kind", "project")["id"]
+    site.machine.ok("link", project, cwd=site.clone)
+    task = site.task("Greet", "--under", project)
+    run = site.work(
+        "--sandbox", "--worktree", "--", "mesh", "create", "More", "--discovered-from", task
+    )
+    assert [row["title"] for row in site.machine.ok("review")] == ["More"], run
