@@ -80,7 +80,7 @@ class Comparison:
         if roots == self._replica.roots():
             # A push closed the gap after the request. The peer does not know that these roots are
             # common, so they cannot be the base of an exchange.
-            session.equal_version = self._replica.version
+            session.equal_version, session.has_caught_up = self._replica.version, True
             return []
         session.equal_version = None
         if session.busy:
@@ -96,7 +96,7 @@ class Comparison:
         self._common.remember(session.peer, roots, version)
         # Compare less often after two equal results; a node that changes compares promptly.
         has_changed = session.equal_version != version
-        session.equal_version = version
+        session.equal_version, session.has_caught_up = version, True
         session.compare_later(now.mono_ms, REPAIR_INTERVAL_MS if has_changed else IDLE_COMPARE_MS)
         session.failures = 0
         session.full = False
@@ -210,6 +210,7 @@ class Comparison:
         """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
         gained, initiated, served = session.gained, session.initiated, session.served
         session.busy = session.gained = session.initiated = session.served = False
+        session.has_caught_up = True
         if gained:
             session.failures = 0
             return self.request_roots(session, now)

@@ -54,6 +54,8 @@ class LinkSync:
     busy: bool
     #: Lanes in which the peer is known to have more.
     behind: int
+    #: This node has fetched all that the peer had at some time since they connected.
+    has_caught_up: bool = False
 
 
 @define
@@ -108,6 +110,8 @@ class Session:
     #: The next exchange sends all rows.
     full: bool = False
     equal_version: int | None = None
+    #: As in `LinkSync`.
+    has_caught_up: bool = False
     compared_ms: int | None = None
     _number: int = 0
 
@@ -236,4 +240,12 @@ class Session:
 
     def status(self, version: int) -> LinkSync:
         equal = self.equal_version is not None and self.equal_version == version
-        return LinkSync(self.link, self.peer, equal, self.compared_ms, self.busy, len(self.wants))
+        return LinkSync(
+            self.link,
+            self.peer,
+            equal,
+            self.compared_ms,
+            self.busy,
+            len(self.wants),
+            self.has_caught_up,
+        )

@@ -40,6 +40,7 @@ from mesh.core.regions import region_name
 from mesh.core.timing import Timing
 from mesh.core.writes import Write
 from mesh.gossip.messages import Hello
+from mesh.gossip.session import LinkSync
 from mesh.gossip.targets import PeerView
 from mesh.node.clock import system_now
 from mesh.node.invitations import Admitter
@@ -234,6 +235,20 @@ class Node:
         # Digests rarely match in a busy mesh, but confirmations cover only the data lane.
         confirmed = engine.machines.confirmations.up_to_date() if data_hlc > authority_hlc else ()
         return {*confirmed, *engine.reconcile.equal_peers()}
+
+    def link_syncs(self) -> Sequence[LinkSync]:
+        """Return how far this node has compared its log with that of each connected peer."""
+        return self._parts.driver.engine.reconcile.status()
+
+    def expects_peer(self) -> bool:
+        """Whether a peer may be about to connect: there is one, and the search has not failed."""
+        parts, now_ms = self._parts, self.now().mono_ms
+        if parts.links.is_offline or len(self.replica.entry_store.ledger.members()) <= 1:
+            return False
+        views = self.known_peers()
+        have_failed = all(view.last_error and (view.next_ms or 0) > now_ms for view in views)
+        # An address that has just been reported is still in the inbox.
+        return parts.discovery is not None or len(parts.driver.inbox) > 0 or not have_failed
 
     def hellos(self) -> dict[NodeKey, Hello]:
         """Return the opening (hello) message in which each connected peer described itself."""

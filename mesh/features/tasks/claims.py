@@ -56,6 +56,7 @@ from mesh.features.tasks.ready import (
 )
 from mesh.features.tasks.stacking import may_stack, stackable
 from mesh.features.voting.voters import claim_writes, voter_names
+from mesh.node.first_sync import catch_up
 from mesh.operations.args import (
     ClaimArgs,
     ReadyArgs,
@@ -125,6 +126,7 @@ async def claim_best(
     tasks meant for other regions are considered.
     """
     node, session = context.node, context.session
+    await catch_up(node)
     if not has_anywhere(context, CLAIM) and not node.beats.region:
         raise Denied(
             "you may not claim tasks",
@@ -208,6 +210,7 @@ async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
 
 
 async def claim(context: Context, args: ClaimArgs) -> WorkView:
+    await catch_up(context.node)
     task_id = resolve(context.node.replica, args["node"])
     await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
     return work_view(context, task_id)

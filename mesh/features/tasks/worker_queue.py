@@ -32,6 +32,7 @@ from mesh.features.tasks.instructions import corrections_of
 from mesh.features.tasks.ready import count
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
+from mesh.node.first_sync import is_catching_up
 from mesh.node.subscriptions import Subscription
 from mesh.operations.args import (
     WorkerClaimArgs,
@@ -304,7 +305,9 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
 
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:
-    """Claim the best task, unless there is none or its voters would have to be asked."""
+    """Claim the best task, unless there is none, or peers would have to be awaited."""
+    if is_catching_up(context.node):
+        return None
     _note_trust(context, args)
     queue = context.services.get(WorkerQueue)
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
