@@ -20,12 +20,18 @@ if TYPE_CHECKING:
     from typing import NoReturn
 
     from mesh.api.embedded import open_node
+    from mesh.api.own_node import join
     from mesh.api.sdk.connection import connect
     from mesh.api.sdk.work import Snooze
 
-__all__ = ["FOLDER", "Snooze", "connect", "main", "offer", "open_node"]
+__all__ = ["FOLDER", "Snooze", "connect", "join", "main", "offer", "open_node"]
 
-_SDK = {"Snooze": "sdk.work", "connect": "sdk.connection", "open_node": "embedded"}
+_SDK = {
+    "Snooze": "sdk.work",
+    "connect": "sdk.connection",
+    "join": "own_node",
+    "open_node": "embedded",
+}
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above
 _INSTALLED = os.path.join(_HERE, "_worknode_mesh")  # noqa: PTH118 - see above
@@ -82,7 +88,8 @@ def _extend_mesh() -> None:
     if ours in map(os.path.abspath, path):
         return
     taken = {module.name for module in iter_modules(path)} | vars(package).keys()
-    clashes = sorted(taken & {module.name for module in iter_modules([ours])})
+    # Nothing else of ours imports `mesh.testing`.
+    clashes = sorted(taken & ({module.name for module in iter_modules([ours])} - {"testing"}))
     if clashes:
         raise ImportError(
             f"{package!r} defines mesh.{clashes[0]}, which worknode-mesh also needs; "

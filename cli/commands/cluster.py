@@ -9,14 +9,13 @@ from cli.output import access, cluster, reach
 from cli.output.cluster import upgrade as shown
 from cli.output.render import peer_name
 from cli.parsing.from_spec import handwritten
+from mesh.api.joining import TICKET_NOTE
 from mesh.core.errors import Unavailable
 from mesh.operations.spec import Operation
 from mesh.operations.specs.cluster import SYNC_S_DEFAULT
 
 #: Time allowed for the response to `sync --wait`, beyond the wait itself.
 _SLACK_S: Final = 5.0
-#: The start of the note after a ticket. `mesh join` skips it in a file that captured both.
-TICKET_NOTE: Final = "valid until"
 
 
 @handwritten("invite")

@@ -3,32 +3,28 @@
 from __future__ import annotations
 
 import os
-import random
-import re
 import select
 import stat
 import sys
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cli import interrupts
 from cli.app import App, format_error
-from cli.commands.cluster import TICKET_NOTE
 from cli.commands.init import host_name
 from cli.commands.up_down import options_of, run_in_foreground, running_options
 from cli.output import reach
 from cli.output.cluster import join_progress
 from cli.parsing.options import command
 from cli.parsing.parameter_types import SecondsType, read_text
+from mesh.api import joining
+from mesh.api.joining import existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
-from mesh.storage import fscrypt
-from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
 if TYPE_CHECKING:
@@ -36,39 +32,13 @@ if TYPE_CHECKING:
 
 TIMEOUT_S_DEFAULT: Final = 60.0
 _POLL_S: Final = 0.1
-#: How long other members are still dialled after one member has refused.
-_REFUSED_S_MIN: Final = 4.0
-#: The goodbye codes with which a member rejects a ticket.
-_REFUSALS: Final = frozenset({1, 2, 3, 4})
 #: Errors from binding the listener. That happens first, so no member has seen the node or ticket.
 _BIND_ERRORS: Final = frozenset({"address_in_use", "address_unusable"})
 _STDIN: Final = "-"
 #: How long to wait for a ticket on a pipe, which a parent process may have left open and silent.
 _PIPE_S: Final = 10.0
-#: The files that a node creates, in deletion order. The key comes after the database, so that a new
-#: key is never paired with the old database.
-_NODE_FILES: Final = (
-    "up.json",
-    "config.toml",
-    "tokens.json",
-    "node.log",
-    "index.db-shm",
-    "index.db-wal",
-    "index.db",
-    "mesh.db-journal",
-    "mesh.db-shm",
-    "mesh.db-wal",
-    "mesh.db",
-    "identity.key",
-    "node.lock",
-)
 #: The limit for a ticket file or standard input: the most tickets that one `invite` prints.
 _TICKET_CHARACTERS_MAX: Final = 4 * 1024 * 1024
-#: The start of a ticket. The same letters could occur inside one, but not after a separator.
-_TICKET_START: Final = re.compile(r'(?:^|[\s"])(?=wnjoin)', re.IGNORECASE)
-
-#: What follows a ticket in JSON, or in a file that also captured standard error.
-_TICKET_END: Final = re.compile(rf'"|\n\s*{TICKET_NOTE}')
 
 
 @command("join")
@@ -103,7 +73,7 @@ def join(
     code. The command returns once this node is in sync with a member, and the node keeps running in
     the background.
     """
-    tickets = _split_tickets(_ticket(app, ticket, ticket_file, name or host_name()))
+    tickets = split_tickets(_ticket(app, ticket, ticket_file, name or host_name()))
     options = options_of(app, **flags)
     options = _with_confirmed_relay(app, tickets[-1], options)
     from mesh.node.setup import OtherTicket  # noqa: PLC0415 - slow to import
@@ -142,16 +112,6 @@ def _with_confirmed_relay(app: App, ticket: str, options: Options) -> Options:
     return options._replace(relays=relays, unsaved_settings=saved | {"relays": relays})
 
 
-def _split_tickets(text: str) -> list[str]:
-    """
-    Return the tickets in *text*, the text or JSON output of `mesh invite`.
-
-    They are shuffled, so that machines that share a file rarely try the same one at once.
-    """
-    found = {_TICKET_END.split(part)[0].strip() for part in _TICKET_START.split(text)[1:]}
-    return random.sample(sorted(found), len(found)) or [text]
-
-
 def _join(
     app: App, ticket: str, name: str, options: Options, timeout_s: float, *, foreground: bool
 ) -> None:
@@ -162,7 +122,7 @@ def _join(
     ticket = _exchanged(app, ticket, options, timeout_s)
     home = app.home
     home_existed = home.exists
-    existing = _existing_files(home.path)
+    existing = existing_files(home.path)
     try:
         prepared = prepare_join(home.path, ticket, name, wall_ms())
     except (CapabilityError, Denied, Precondition):
@@ -295,27 +255,12 @@ def wait_for_copy(app: App, timeout_s: float, *, began_s: float | None = None) -
             keys = ("mesh_id", "node_id", "entries", "worknodes", "state_hash")
             return {key: status[key] for key in keys}
         waited_s = time.monotonic() - began_s
-        _raise_refusal(status, waited_s)
+        raise_refusal(status, waited_s)
         if waited_s >= timeout_s:
             raise _timeout_error(status, timeout_s)
         app.progress(join_progress(status, waited_s))
         # Poll quickly at first: usually only one message is outstanding.
         time.sleep(min(_POLL_S, waited_s / 10))
-
-
-def _raise_refusal(status: dict[str, Any], waited_s: float) -> None:
-    tried = (*status["peers"], *(status.get("dials") or ()))
-    if any(dial["state"] == "connected" for dial in tried):
-        return
-    # One member may be mistaken, for example by a wrong clock, so let the other dials finish.
-    if waited_s < _REFUSED_S_MIN and any(dial["state"] == "dialing" for dial in tried):
-        return
-    for goodbye in status.get("goodbyes") or ():
-        if goodbye["code"] in _REFUSALS:
-            raise Denied(
-                f"a member refused this node: {goodbye['text']}",
-                hint="ask a member for a new ticket: mesh invite",
-            )
 
 
 def _timeout_error(status: dict[str, Any], timeout_s: float) -> MeshError:
@@ -352,28 +297,9 @@ def _stop(app: App) -> None:
     spawn.wait_until_stopped(app.home)
 
 
-def _existing_files(path: Path) -> frozenset[str]:
-    return frozenset(name for name in _NODE_FILES if os.path.lexists(path / name))
-
-
 def delete_node_files(home: Home, existing: frozenset[str] = frozenset()) -> None:
-    """Delete the files that a node created in its home, except those in *existing*."""
-    path = home.path
-    if created := [name for name in _NODE_FILES if name in _existing_files(path) - existing]:
-        try:
-            lock = home.lock()
-        except HomeInUse:
-            # Another process has started using the home.
-            return
-        with lock, interrupts.deferred():
-            for name in created:
-                (path / name).unlink(missing_ok=True)
-    # Keep an encrypted folder: the next attempt would recreate it unencrypted.
-    home_folder = [path] if fscrypt.state(path) == fscrypt.OFF else []
-    for folder in (path / "run", path / "processes", path / "agents", *home_folder):
-        # Ignore a folder that is missing or contains other files.
-        with suppress(OSError):
-            folder.rmdir()
+    with interrupts.deferred():
+        joining.delete_node_files(home, existing)
 
 
 class _QuietApp(App):

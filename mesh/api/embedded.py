@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import codecs
+import time
 import tomllib
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
 
     from mesh.node.parts import Parts
 
+#: A program is warned when it blocks its node for a heartbeat, within these bounds. Guesses.
+_BLOCKED_S_MIN: Final = 1.0
+_BLOCKED_S_MAX: Final = 5.0
 #: The settings that the background services read, with their types in the file.
 _TYPES: Final = {
     "access_log": bool,
@@ -113,7 +117,7 @@ class EmbeddedEvents:
 def _refuse_to_stop() -> None:
     raise Precondition(
         "this node runs inside a Python program, so it cannot be stopped by a command",
-        hint="exit the `open_node` block to stop it",
+        hint="exit its `open_node` or `join` block to stop it",
     )
 
 
@@ -165,12 +169,48 @@ async def open_node(
         home, listen=listen, peers=peers, mdns=mdns, name=name, region=region, record=record,
         advertise=advertise, is_offline=is_offline, beat_s=beat_s,
     )  # fmt: skip
+    async with with_services(
+        opening, serve=serve, housekeeping=housekeeping, programs=programs, alerts=not is_offline
+    ) as node:
+        if not is_offline:
+            node.state.group.start_soon(_warn_if_blocked, node, time.monotonic())
+        yield node
+
+
+@asynccontextmanager
+async def with_services(
+    opening: AbstractAsyncContextManager[plain.Node],
+    *,
+    serve: bool,
+    housekeeping: bool,
+    programs: bool = False,
+    alerts: bool = True,
+) -> AsyncIterator[Node]:
+    """Run the node of *opening* with its background services; see `open_node`."""
     async with opening as running, _embedded(running) as (node, group):
         await _start_services(
-            node, group, housekeeping=housekeeping, programs=programs, alerts=not is_offline
+            node, group, housekeeping=housekeeping, programs=programs, alerts=alerts
         )
         async with _serving(node) if serve else nullcontext():
             yield node
+
+
+async def _warn_if_blocked(node: Node, ran_s: float) -> None:
+    """Warn when the node's thread has been held up, and again whenever that lasts twice as long."""
+    limit_s = min(max(node.beats.beat_ms / 1000, _BLOCKED_S_MIN), _BLOCKED_S_MAX)
+    while True:
+        try:
+            await trio.sleep(_BLOCKED_S_MIN)
+        finally:
+            # The blocking call may be the program's last.
+            blocked_s, ran_s = time.monotonic() - ran_s, time.monotonic()
+            if blocked_s > limit_s + _BLOCKED_S_MIN:
+                limit_s = 2 * blocked_s
+                log_warning(
+                    f"this program blocked its node for about {blocked_s:.0f} s; without its "
+                    "heartbeats, other agents may take over its tasks. Make blocking calls with "
+                    "trio.to_thread.run_sync, or use mesh.join instead of open_node"
+                )
 
 
 @asynccontextmanager

@@ -198,13 +198,14 @@ class Link:
         try:
             await task()
         except ChannelError as error:
-            self._end(str(error))
+            self.abort(str(error))
         except (trio.BrokenResourceError, trio.ClosedResourceError, OSError) as error:
-            self._end(f"connection lost: {error.__cause__ or error}")
+            self.abort(f"connection lost: {error.__cause__ or error}")
         except Exception as error:  # noqa: BLE001 - even a bug closes only this link
-            self._end(f"internal error: {type(error).__name__}: {error}")
+            self.abort(f"internal error: {type(error).__name__}: {error}")
 
-    def _end(self, reason: str) -> None:
+    def abort(self, reason: str) -> None:
+        """End the connection at once, and send the peer nothing more."""
         if self._reason is None:
             printable = "".join(c if c.isprintable() else "?" for c in reason)
             self._reason = printable[:REASON_CHARACTERS_MAX]
@@ -213,7 +214,7 @@ class Link:
 
     async def _end_later(self) -> None:
         await trio.sleep(CLOSE_S_MAX)
-        self._end("closed")
+        self.abort("closed")
 
     async def _read(self, early: Sequence[ChannelEvent]) -> None:
         await self._deliver(early)
@@ -222,7 +223,7 @@ class Link:
             self.received_s = trio.current_time()
             if not data:
                 self._channel.end_of_stream()
-                self._end("closed")
+                self.abort("closed")
                 return
             try:
                 events: Sequence[ChannelEvent] = self._channel.receive(bytes(data))
@@ -246,7 +247,7 @@ class Link:
                 case Pong(token):
                     await self._on_pong(token)
                 case Closed(reason):
-                    self._end(f"{CLOSED_BY_PEER}{reason}")
+                    self.abort(f"{CLOSED_BY_PEER}{reason}")
                 case HandshakeDone():
                     raise AssertionError(
                         "an established peer connection reported a second handshake"
@@ -315,7 +316,7 @@ class Link:
             with trio.move_on_after(STALL_S_MAX) as scope:
                 await self._stream.send_all(view[start : start + WRITE_BYTES])
             if scope.cancelled_caught:
-                self._end(f"the peer read nothing for {STALL_S_MAX:g} s")
+                self.abort(f"the peer read nothing for {STALL_S_MAX:g} s")
                 return
 
     async def _report_drained(self) -> None:
@@ -341,10 +342,10 @@ class Link:
         if self._waits_for_engine:
             self.received_s = now_s
         elif now_s >= self.received_s + _SILENCE_S:
-            self._end(f"no message for {_SILENCE_S:g} s")
+            self.abort(f"no message for {_SILENCE_S:g} s")
         speak_s = math.inf if self.has_received_message else self._opened_s + FIRST_MESSAGE_S_MAX
         if now_s >= speak_s:
-            self._end(f"no message within {FIRST_MESSAGE_S_MAX:g} s")
+            self.abort(f"no message within {FIRST_MESSAGE_S_MAX:g} s")
         if self._reason is not None:
             return math.inf
         every_s = PING_INTERVAL_S if self.outbound else _HEARTBEAT_S

@@ -373,7 +373,7 @@ BREAKS: Final = (
         "one link",
         "a channel error escapes its link",
         "mesh/node/link.py",
-        "        except ChannelError as error:\n            self._end(str(error))\n",
+        "        except ChannelError as error:\n            self.abort(str(error))\n",
         "        except ChannelError:\n            raise\n",
         (_LINKS,),
     ),

@@ -55,13 +55,9 @@ def _bound(path: Path, *, outlasts_errors: bool = False) -> Iterator[socket.sock
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     stat = None
     try:
-        # Use the umask rather than chmod, so that the mode is never too open. It is process-wide,
-        # but nothing else creates files at this point of startup.
-        before = os.umask(0o177)
-        try:
-            listener.bind(str(path))
-        finally:
-            os.umask(before)
+        # Nobody can connect before `listen`. A umask would also apply to the program's threads.
+        listener.bind(str(path))
+        path.chmod(0o600)
         listener.listen(_BACKLOG)
         stat = path.lstat()
         yield listener

@@ -72,6 +72,13 @@ class _LanderDeaths:
     counts: Counter[tuple[WorknodeId, int]] = field(factory=Counter)
 
 
+@define
+class _Reaping:
+    """A program's first call also reaps, and two passes must not end the same claim."""
+
+    lock: trio.Lock = field(factory=trio.Lock)
+
+
 async def run_reaper(node: Node) -> None:
     """Periodically end the claims of dead local agents and archive them, until cancelled."""
     async with trio.open_nursery() as nursery:
@@ -159,6 +166,21 @@ async def release_dead_claims(node: Node) -> None:
 
     It runs every second, so it reads only the claims that `ClaimWatch` suspects.
     """
+    async with node.services.get(_Reaping).lock:
+        await _end_suspects(node)
+
+
+async def release_claims_of(node: Node, pid: int) -> None:
+    """End the claims of a process that has outlived its agents, as in a test that kills a node."""
+    await refresh_backlog(node, TimeSlices(node))
+    for task, claim in node.tasks.claims_of(node.node_key).items():
+        process = local_agent(node, claim.session).process
+        if process is not None and process.pid == pid:
+            with suppress(Conflict):
+                await _end_orphaned(node, task, claim)
+
+
+async def _end_suspects(node: Node) -> None:
     claims = await node.services.get(ClaimWatch).suspects(node)
     # Deaths are noted before the spool is read: a live worker could still add its result.
     dead = await _dead_sessions(node, {claim.session for claim in claims.values()})
@@ -170,6 +192,8 @@ async def release_dead_claims(node: Node) -> None:
                 await _end_orphaned(node, task, claim)
             elif _has_time_limit(node, task) and current_delivery(node.replica, task) is None:
                 await _end_overdue(node, task, claim)
+        except Conflict:
+            continue  # A peer's takeover or result has arrived meanwhile.
         except Denied as error:
             _log_not_released(node, error)
 

@@ -1,0 +1,278 @@
+"""`join`: a session on the program's own node, for plain, asyncio and trio code."""
+
+from __future__ import annotations
+
+import platform
+from collections.abc import AsyncIterator, Sequence
+from concurrent.futures import Future, wait
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
+from pathlib import Path
+from typing import Any, Final
+
+import anyio
+import trio
+
+from crdt.classes import field, frozen
+from mesh.api import joining
+from mesh.api.embedded import Node, with_services
+from mesh.api.node_thread import NodeThread
+from mesh.api.sdk.blocking import Blocking
+from mesh.api.sdk.errors import log_warning
+from mesh.api.sdk.session import Session
+from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
+from mesh.core.inputs import Address
+from mesh.core.limits import BEAT_MS
+from mesh.features.cluster.handover import hand_over
+from mesh.node.clock import wall_ms
+from mesh.node.first_sync import CONTACT_S_MAX, catch_up
+from mesh.node.node import LISTEN, open_node
+from mesh.node.setup import OtherTicket, mesh_in, prepare_join
+from mesh.node.ticket_exchange import ticket_for
+from mesh.replica.transient import is_ephemeral
+from mesh.replica.write.session_grants import REVOKED_HINT
+from mesh.storage.home import Home, default_home
+
+_POLL_S: Final = 0.05
+
+
+@frozen
+class _Plan:
+    """The arguments of `join` that concern the node."""
+
+    tickets: str = field(repr=False)
+    home: Path
+    name: str
+    region: str
+    listen: Sequence[Address]
+    peers: Sequence[Address]
+    advertise: Sequence[Address] | None
+    mdns: bool
+    beat_s: float
+    timeout_s: float
+
+
+class Membership:
+    """The context manager that `join` returns. It yields the same sessions as that of `connect`."""
+
+    def __init__(self, plan: _Plan, session: str) -> None:
+        self._plan, self._session = plan, session
+        self._stack, self._async_stack = ExitStack(), AsyncExitStack()
+
+    def __enter__(self) -> Blocking:
+        with ExitStack() as stack:
+            thread = NodeThread(_running(self._plan))
+            stack.callback(_stop, thread)
+            thread.started.result()
+            session = stack.enter_context(thread.connect(self._session))
+            self._stack = stack.pop_all()
+        return session
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    async def __aenter__(self) -> Session:
+        async with AsyncExitStack() as stack:
+            thread = NodeThread(_running(self._plan))
+            stack.push_async_callback(_stop_async, thread)
+            await _outcome(thread.started)
+            session = await stack.enter_async_context(thread.connect(self._session))
+            self._async_stack = stack.pop_all()
+        return session
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._async_stack.aclose()
+
+
+def _stop(thread: NodeThread) -> None:
+    """Wait until the node has handed over and stopped. An interrupt ends the hand-over."""
+    thread.stop(at_once=not thread.started.done())
+    try:
+        thread.ended.result()
+    finally:
+        thread.stop(at_once=True)
+        wait([thread.ended])
+
+
+async def _stop_async(thread: NodeThread) -> None:
+    thread.stop(at_once=not thread.started.done())
+    with anyio.CancelScope(shield=True):
+        try:
+            await _outcome(thread.ended)
+        finally:
+            thread.stop(at_once=True)
+            wait([thread.ended])
+
+
+async def _outcome(future: Future[Any]) -> None:
+    while not future.done():  # noqa: ASYNC110 - it belongs to another thread
+        await anyio.sleep(_POLL_S)
+    future.result()
+
+
+def join(
+    ticket: str | None = None,
+    *,
+    home: Path | str | None = None,
+    session: str = "",
+    name: str = "",
+    region: str = "",
+    listen: Sequence[Address] = LISTEN,
+    peers: Sequence[Address] = (),
+    advertise: Sequence[Address] | None = None,
+    mdns: bool = True,
+    beat_s: float = BEAT_MS / 1000,
+    timeout_s: float = 30.0,
+) -> Membership:
+    """
+    Run a node on a thread of this program during a `with` or `async with` block, with a session.
+
+    Entering joins the mesh if necessary, and syncs; a member also starts without any peer. Leaving
+    waits until a permanent member has this node's writes and files, or else logs a warning.
+
+    Args:
+        ticket: The output of `mesh invite`. A home that is a member needs none.
+        home: The node's folder, for one program at a time. The default is that of `connect`.
+        session: As for `connect`.
+        name: The name with which the node joins; by default the host's.
+        region: As for `open_node`.
+        listen: As for `open_node`.
+        peers: As for `open_node`.
+        advertise: As for `open_node`.
+        mdns: As for `open_node`.
+        beat_s: As for `open_node`.
+        timeout_s: The longest wait for admission, for the sync, and for the hand-over.
+
+    Raises:
+        UsageError: The ticket is mistyped, or an argument is invalid.
+        Precondition: The home is no member, and the ticket is missing or has expired.
+        Denied: The ticket was refused, or this node has been revoked.
+        Unavailable: The first join reached no member in time. It can be repeated.
+        Conflict: The home is in use, or belongs to another mesh.
+    """
+    if not isinstance(ticket, str | None):
+        raise UsageError(
+            f"the ticket is a {type(ticket).__name__}, not text",
+            hint="pass the output of `mesh invite`; for a file, its read_text()",
+        )
+    for address in (*listen, *peers, *(advertise or ())):
+        _check_address(address)
+    path = default_home() if home is None else Path(home).expanduser()
+    plan = _Plan(
+        (ticket or "").lstrip("\ufeff").strip(), path.absolute(),
+        name or platform.node().partition(".")[0] or "node",
+        region, listen, peers, advertise, mdns, beat_s, timeout_s,
+    )  # fmt: skip
+    return Membership(plan, session)
+
+
+def _check_address(address: object) -> None:
+    if not isinstance(address, tuple) or [*map(type, address)] != [str, int]:
+        raise UsageError(
+            f"{address!r:.80} is not a pair of a host and a port",
+            hint='pass a list such as [("10.0.0.5", 7340)]',
+        )
+
+
+@asynccontextmanager
+async def _running(plan: _Plan) -> AsyncIterator[Node]:
+    tickets = joining.split_tickets(plan.tickets)
+    async with AsyncExitStack() as stack:
+        while True:
+            try:
+                node = await stack.enter_async_context(_joined(plan, tickets.pop()))
+                break
+            except Denied:
+                if not tickets:
+                    raise
+        yield node
+        await _hand_over(node, plan.timeout_s)
+
+
+@asynccontextmanager
+async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
+    """Yield a node that is a member. A refusal leaves a new home as it was."""
+    home, existing = Home(plan.home), joining.existing_files(plan.home)
+    is_new = not home.exists
+    try:
+        await _prepare(plan, ticket)
+        opening = open_node(
+            plan.home, listen=plan.listen, peers=plan.peers, advertise=plan.advertise,
+            mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
+        )  # fmt: skip
+        async with with_services(opening, serve=True, housekeeping=True) as node:
+            await _sync(node, plan.timeout_s, is_new=is_new)
+            is_new = False
+            yield node
+    except (Denied, Precondition):
+        if is_new:
+            joining.delete_node_files(home, existing)
+        raise
+
+
+async def _prepare(plan: _Plan, ticket: str) -> None:
+    if ticket:
+        ticket = await ticket_for(
+            plan.home, ticket, peers=plan.peers, mdns=plan.mdns, listen=plan.listen,
+            timeout_s=plan.timeout_s,
+        )  # fmt: skip
+        # A program may be given a new ticket at each start.
+        with suppress(OtherTicket):
+            prepare_join(plan.home, ticket, plan.name, wall_ms())
+    elif mesh_in(plan.home) is None:
+        raise Precondition(
+            f"{plan.home} belongs to no mesh, and no ticket was given",
+            hint="pass the output of `mesh invite`",
+        )
+
+
+async def _sync(node: Node, timeout_s: float, *, is_new: bool) -> None:
+    has_met_a_member = any(view.last_seen_ms for view in node.known_peers())
+    if is_new or (node.status()["provisional"] and not has_met_a_member):
+        await _first_copy(node, timeout_s, is_new=is_new)
+    await catch_up(node, timeout_s)
+    if reason := node.replica.writer.session_grants.revocation_reason():
+        raise Denied(reason, hint=REVOKED_HINT)
+
+
+async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
+    began_s = trio.current_time()
+    while True:
+        status: dict[str, Any] = node.status()
+        if status["member"] and any(sync.has_caught_up for sync in node.link_syncs()):
+            return
+        waited_s = trio.current_time() - began_s
+        try:
+            joining.raise_refusal(status, waited_s)
+        except Denied as error:
+            hint = f"{node.home.path} keeps its first ticket; use a new home and a new ticket"
+            raise (error if is_new else Denied(error.message, hint=hint)) from None
+        if waited_s >= timeout_s:
+            tried = (f"; {one['address']}: {one['last_error']}" for one in status["dials"][:3])
+            raise Unavailable(
+                f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
+                hint="start a member, name one in `peers`, or raise `timeout_s`; then join again",
+            )
+        await trio.sleep(_POLL_S)
+
+
+async def _hand_over(node: Node, timeout_s: float) -> None:
+    """Hand over. A permanent member keeps its home, so it waits only while it has a peer."""
+    if len(node.replica.entry_store.ledger.members()) == 1:
+        return
+    deadline_s, must_wait = (
+        trio.current_time() + timeout_s,
+        is_ephemeral(node.replica, node.node_key),
+    )
+    while True:
+        left = await hand_over(node, min(CONTACT_S_MAX, deadline_s - trio.current_time()))
+        if left["done"]:
+            return
+        has_keeper = any(not is_ephemeral(node.replica, peer) for peer in node.hellos())
+        if trio.current_time() >= deadline_s or not (must_wait or has_keeper):
+            break
+        await trio.sleep(_POLL_S)
+    what = ", ".join(["its latest writes"] * left["writes"] + left["files"][:3])
+    log_warning(
+        f"this node stops before a permanent member has confirmed {what}; "
+        f"keep {node.home.path}, and they are sent at its next start"
+    )

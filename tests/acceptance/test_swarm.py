@@ -1,0 +1,43 @@
+"""The manual's agent with its own node, as five processes that are given no address."""
+
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from tests.acceptance.machine import REPOSITORY, wait_until
+from tests.mesh.test_testing import AGENT
+
+pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(400)]
+
+
+def is_connected(host, count):
+    found = host.path.joinpath("run/node.sock").exists() and host.status()["peers"]
+    return sum(peer["state"] == "connected" for peer in found or ()) == count
+
+
+def test_five_agents_find_each_other_by_mdns_and_share_a_backlog(network, tmp_path):
+    hub, *hosts = network(["hub", "a", "b", "c", "d", "e"])
+    hub.mesh("init", "--name", "swarm")
+    hub.up()
+    # The agents stay while this task is claimed, and the others wait for it.
+    start = hub.call("create", title="start")["id"]
+    hub.call("claim", node=start, session="person")
+    tasks = [hub.call("create", title=f"job {n}", after=[start])["id"] for n in range(20)]
+    ticket = hub.mesh("invite", "--reusable", "--no-address")["ticket"]
+    (tmp_path / "agent.py").write_text(AGENT)
+    with ExitStack() as stack:
+        agents = []
+        for host in hosts:
+            variables = (f"MESH_TICKET={ticket}", f"PYTHONPATH={REPOSITORY}")
+            command = [*host.prefix, "env", *variables, sys.executable, "agent.py", host.name]
+            agents.append(stack.enter_context(subprocess.Popen(command, cwd=tmp_path)))
+            stack.callback(agents[-1].kill)
+        wait_until("all have joined", lambda: is_connected(hub, 5), within_s=120, poll_s=0.5)
+        wait_until("all meet", lambda: all(is_connected(it, 5) for it in hosts), within_s=120)
+        hub.call("done", node=start, session="person")
+        assert [agent.wait(120) for agent in agents] == [0] * 5
+    results = [hub.call("show", node=task)["result"] for task in tasks]
+    assert [result["text"] for result in results] == [f"JOB {n}" for n in range(20)]
+    assert len({result["by"] for result in results}) > 1
