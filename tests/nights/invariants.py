@@ -166,8 +166,8 @@ class Judge:
                 try:
                     view = self.shown[task] = await hosts[0].do("show", node=task)
                 except NotFound:
-                    # A node that was cut off from the start knows no task at all.
-                    if is_connected:
+                    # It was made beyond a partition, which may have only just healed.
+                    if night.network.agrees():
                         raise
                     continue
                 if last is None or _state(last) != _state(view):

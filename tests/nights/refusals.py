@@ -12,6 +12,8 @@ from tests.nights.faults import cut_off
 
 #: How long an agent may go on once its node knows that its goal is cancelled.
 STOP_S_MAX = 8
+#: How long the work below a cancelled goal is watched.
+_STOPPED_S = 60
 _ENDED = {"done", "cancelled"}
 _STANDS = "a person's decision stands"
 
@@ -101,7 +103,18 @@ class Refusals:
         while not night.network.agrees():  # noqa: ASYNC110
             await trio.sleep(1)
         await trio.sleep(10)
+        if one in self.made("cancellation"):
+            await self._clear_away(host)
         one.is_pending = False
+
+    async def _clear_away(self, host):
+        """Subtasks wait in case their goal is reopened. None may run, and later they are ended."""
+        await trio.sleep(_STOPPED_S)
+        for task in await self._below(host):
+            if task["stage"] == "running" and not self.night.faults_left:
+                self.night.violate("a goal's cancellation stops its agents", task["id"])
+            if task["stage"] not in _ENDED:
+                await host.do("cancel", node=task["id"])
 
     async def _is_due(self, one, host):
         stage = await host.stage(one.task)
