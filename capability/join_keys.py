@@ -46,6 +46,11 @@ class JoinKeys:
                 rows.append(PinRow(audience, lane.tip, None))
         return tuple(rows)
 
+    def is_join_key(self, key: NodeKey) -> bool:
+        """Whether *key* is that of a ticket, and not a member's."""
+        kinds = {granted.akind for _, granted in self.links.held_by(key)}
+        return kinds == {JOIN} and key not in self.links.roots
+
     def invited_under(self, me: NodeKey, key: NodeKey) -> bytes:
         """
         Return the id of the grant under which *me* issued the ticket with this key.

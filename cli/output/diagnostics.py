@@ -15,7 +15,14 @@ from cli.output import reach
 from cli.output.render import one_line, peer_name
 from mesh.core.addresses import is_private
 from mesh.core.limits import SKEW_MS_MAX
-from mesh.core.status_texts import CLOSED_BY_PEER, COPY_RUNS_THERE, DIVERGED, LOG_ENDED, RECOVERING
+from mesh.core.status_texts import (
+    CLOSED_BY_PEER,
+    COPY_RUNS_THERE,
+    DIVERGED,
+    LOG_ENDED,
+    RECOVERING,
+    TICKET_REUSED,
+)
 
 #: The remedy for a key that can no longer write.
 REKEY: Final = (
@@ -183,6 +190,8 @@ def _check_keys(status: dict[str, Any]) -> Iterator[Finding]:
 
 
 def _describe_fork(fork: dict[str, Any]) -> str:
+    if fork.get("is_ticket"):
+        return TICKET_REUSED
     # The new key keeps the old name, so the id is shown too.
     who = peer_name({**fork, "address": ""})
     invalid = count(fork["void"], "entry is", "entries are")

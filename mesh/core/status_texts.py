@@ -16,3 +16,8 @@ LOG_ENDED: Final = "this node's own log has ended"
 CLOSED_BY_PEER: Final = "closed by the peer: "
 #: The `last_error` of an address at which another node has this node's key.
 COPY_RUNS_THERE: Final = "a copy of this home runs there"
+TICKET_REUSED: Final = "two machines joined with one ticket, so the work of one or both is invalid"
+TICKET_REUSED_REMEDY: Final = (
+    "their tasks are offered again; if such a machine still exists, run `mesh doctor` there. For "
+    "machines that share a ticket, use: mesh invite --reusable"
+)

@@ -12,7 +12,7 @@ from typing import Final
 
 from attrs import evolve
 
-from capability.bodies import JOIN
+from capability.bodies import CAVEAT_GRANTS, JOIN
 from capability.ids import NodeKey
 from capability.keys import PUBLIC_BYTES
 from capability.links import AuthorityEntry
@@ -197,7 +197,8 @@ def _revocations(replica: Replica, members: Collection[NodeKey]) -> list[dict[st
     for act in sorted(links.cuts(), key=lambda act: act.header.hlc, reverse=True):
         target = links.acts.get(act.cut.target) if act.cut is not None else None
         grant = target.grant if target is not None else None
-        if target is None or grant is None:
+        # The record of a reusable ticket admits nobody by itself.
+        if target is None or grant is None or grant.caveat(CAVEAT_GRANTS) == 0:
             continue
         # A ticket's grant names the join key; report the members that joined with it.
         issued = (below.grant for below in links.issued_under(target.id) if below.grant is not None)
@@ -246,6 +247,7 @@ def _fork(replica: Replica, author: NodeKey, lane: int) -> dict[str, object]:
         "name": replica.label(author),
         "lane": lane,
         "seq": log.fork_seq,
+        "is_ticket": replica.entry_store.ledger.join_keys.is_join_key(author),
         "void": sum(1 for n in numbers if table.verdicts[n] == Verdict.VOID),
     }
 

@@ -17,6 +17,7 @@ from mesh.features.landing.target_state import Finding, TargetState, target_stat
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, troubled
 from mesh.features.reporting.incidents import incidents
+from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import HELD, KINDS, Found, Wait, Waits, new_wait, target_subject
@@ -100,6 +101,7 @@ async def causes(
     groups.add_all(_unpublished_commits(context))
     groups.add_all(waits.workers)
     groups.add_all(setup_needed(context))
+    groups.add_all(reused_tickets(context))
     if survey:
         groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))

@@ -7,6 +7,8 @@ could have written it.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from capability.authority import Authority
 from capability.entry import KIND_ADOPT, LANE_AUTHORITY, LANE_DATA
 from capability.forks import is_above
@@ -64,6 +66,16 @@ def may_adopt(writer: Writer, author: NodeKey, now: Now) -> Authority | None:
     )
 
 
+def ranges_of(entry_store: EntryStore, entries: Iterable[int]) -> list[Adoption]:
+    """Return the fewest ranges that cover the data entries with these numbers, in order."""
+    table, ranges = entry_store.table, list[Adoption]()
+    for author, seq, n in sorted((table.authors[n], table.seqs[n], n) for n in entries):
+        is_next = ranges and (ranges[-1].author, ranges[-1].last_seq) == (author, seq - 1)
+        first = ranges.pop().first_seq if is_next else seq
+        ranges.append(Adoption(author, first, seq, table.ids[n]))
+    return ranges
+
+
 def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes]:
     """
     Make another member's invalid entries valid. Return the effects and the adoption's id.
@@ -80,13 +92,7 @@ def adopt(writer: Writer, request: Adopt, now: Now) -> tuple[list[Effect], bytes
             "author to the mesh, directly or through other members",
             hint="run this on the node that invited the author, or on the mesh's founder",
         )
-    ranges: list[Adoption] = []
-    for n in request.entries:
-        seq, entry_id = writer.entry_store.table.seqs[n], writer.entry_store.table.ids[n]
-        first = seq
-        if ranges and ranges[-1].last_seq == seq - 1:
-            first = ranges.pop().first_seq
-        ranges.append(Adoption(request.author, first, seq, entry_id))
+    ranges = ranges_of(writer.entry_store, request.entries)
     if len(ranges) > ADOPTS_MAX:
         raise Precondition(
             "cannot make this member's rejected writes valid again in one step: they are in "

@@ -14,17 +14,16 @@ from collections.abc import Iterator
 from capability.authority import Authority
 from capability.bodies import CAVEAT_GRANTS, JOIN, MEMBER, PinRow, Tip
 from capability.cuts import may_cut
-from capability.entry import KIND_REVOKE, LANE_AUTHORITY, LANE_DATA
+from capability.entry import LANE_AUTHORITY, LANE_DATA
 from capability.errors import CapabilityError
 from capability.ids import NodeKey
-from capability.limits import PIN_ROWS_MAX
 from capability.links import AuthorityEntry
-from capability.reserved import Cut
 from crdt.classes import frozen
 from crdt.hlc import pack
 from mesh.core.effects import Effect
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Denied, UsageError
 from mesh.core.inputs import Now, Revoke
+from mesh.replica.authority.cutting import prepare_cut
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.write.grants import session_of
 from mesh.replica.write.writer import Writer
@@ -188,7 +187,7 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
     """
     writer.may_write(LANE_AUTHORITY)
     effects = writer.seal()
-    bodies = []
+    cuts = []
     for grant in request.grants:
         by = may_revoke(writer, grant, now)
         if by is None:
@@ -197,20 +196,14 @@ def revoke(writer: Writer, request: Revoke, now: Now) -> tuple[list[Effect], tup
                 "members",
                 hint="ask the node that invited that member, or the founder of the mesh",
             )
-        rows = plan_revocation(writer.entry_store, grant, request.since_ms).rows
-        if len(rows) > PIN_ROWS_MAX:
-            raise Precondition(
-                f"{len(rows)} keys have written under this grant, and one revocation can cover at "
-                f"most {PIN_ROWS_MAX}",
-                hint="first revoke some of the members that it admitted",
-            )
+        plan = plan_revocation(writer.entry_store, grant, request.since_ms)
         try:
-            bodies.append((Cut(grant, (), rows, 0, request.reason).encode(), by.leaf))
+            cuts.append(prepare_cut(writer.entry_store, plan, writer.author, by, request.reason))
         except CapabilityError as error:
             raise UsageError(str(error)) from error
-    ids = []
-    for body, leaf in bodies:
-        issue_effects, entry_id = writer.issue(KIND_REVOKE, body, leaf, now)
-        effects += issue_effects
-        ids.append(entry_id)
-    return effects, tuple(ids)
+
+    def sign(kind: int, body: bytes, leaf: bytes) -> Tip:
+        effects.extend(writer.issue(kind, body, leaf, now)[0])
+        return writer.session_grants.tip(LANE_AUTHORITY)
+
+    return effects, tuple(cut.sign(sign) for cut in cuts)

@@ -9,10 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from capability.bodies import MEMBER, Grant, PinRow, Scope
+from capability.bodies import MEMBER, Grant, PinRow, Scope, Tip
 from capability.entry import (
     KIND_GRANT,
-    KIND_REVOKE,
     KIND_ROTATE,
     LANE_AUTHORITY,
     LANE_DATA,
@@ -24,10 +23,11 @@ from capability.keys import Signer
 from capability.limits import CHAIN_DEPTH_MAX, NEVER_MS
 from capability.links import AuthorityEntry
 from capability.permissions import ALL
-from capability.reserved import Cut, Rotate
+from capability.reserved import Rotate
 from crdt.classes import frozen
 from crdt.hlc import pack
 from mesh.core.inputs import Now
+from mesh.replica.authority.cutting import prepare_cut
 from mesh.replica.authority.revoke import delegated_grants, plan_revocation, tip_of
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
@@ -126,27 +126,31 @@ def sign_takeover(
         caveats=(),
         label=replica.label(replica.author),
     )
-    bodies = [(KIND_ROTATE, Rotate((author,), 1, ZERO_ID, plan.rows).encode())] * bool(plan.rows)
-    for leader in plan.leaders:
-        rows = plan_revocation(entry_store, leader, since_ms).rows
-        bodies.append((KIND_REVOKE, Cut(leader, (), rows, 0, reason).encode()))
-    bodies.append((KIND_GRANT, grant.encode()))
     log = entry_store.ledger.lane(author, LANE_AUTHORITY)
     seq, prev = log.tip if log is not None else (0, replica.mesh_id)
     hlc = max(pack(now.wall_ms, 0), entry_store.clock.last)
     entries: list[Entry] = []
-    for at, (kind, body) in enumerate(bodies, 1):
+
+    def sign(kind: int, body: bytes, leaf: bytes) -> Tip:
+        at = len(entries) + 1
         entry = make_entry(
             signer,
             mesh_id=replica.mesh_id,
             lane=LANE_AUTHORITY,
             seq=seq + at,
-            prev=prev,
+            prev=entries[-1].id if entries else prev,
             hlc=hlc + at,
             kind=kind,
-            leaf=b"",
+            leaf=leaf,
             body=body,
         )
         entries.append(entry)
-        prev = entry.id
+        return seq + at, entry.id
+
+    if plan.rows:
+        sign(KIND_ROTATE, Rotate((author,), 1, ZERO_ID, plan.rows).encode(), b"")
+    for leader in plan.leaders:
+        cut = plan_revocation(entry_store, leader, since_ms)
+        prepare_cut(entry_store, cut, author, entry_store.ledger.links.root, reason).sign(sign)
+    sign(KIND_GRANT, grant.encode(), b"")
     return tuple(entry.encode() for entry in entries)

@@ -1,0 +1,60 @@
+"""A released node agrees with reusable tickets, and with the revocation of a whole fleet."""
+
+from contextlib import ExitStack
+
+import pytest
+import trio
+
+from tests.cli.machine import LOOPBACK_ONLY, Machine
+from tests.mesh.features.access.runners import admit_runners, bodies, runs
+from tests.mesh.features.members import mesh_of
+from tests.released.mixed import converge, mixed_mesh
+from tests.released.release import ReleasedMachine
+
+pytestmark = [pytest.mark.integration, pytest.mark.full]
+
+
+def test_a_released_node_accepts_a_runner_but_admits_none(tmp_path):
+    with mixed_mesh(tmp_path, "0.4.0") as (new, old), ExitStack() as stack:
+        stack.callback((runner := Machine(tmp_path / "runner")).end)
+        ticket = new.ok("invite", "--reusable", "--ephemeral", "--no-address")["ticket"]
+        join = ("join", ticket, *LOOPBACK_ONLY, "--peer")
+        runner.fails(7, *join, old.ok("status")["listen"][0], "--timeout", "1")
+        runner.ok(*join, new.ok("status")["listen"][0])
+        task = runner.ok("create", "Built")["id"]
+        runner.ok("leave", "--yes")
+        converge(new, old)
+        assert old.ok("show", task)["title"] == "Built"
+        ReleasedMachine(tmp_path / "other", "0.4.0").fails(2, "join", ticket, *LOOPBACK_ONLY)
+
+
+async def agreed_hash(member, machine):
+    with trio.fail_after(300):
+        while True:
+            status = await trio.to_thread.run_sync(machine.ok, "status")
+            is_equal = status["frontier_hash"] == member.node.replica.frontier_hash().hex()
+            if is_equal and not status["lent"]:
+                return bytes.fromhex(status["state_hash"])
+            await trio.sleep(1)
+
+
+async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
+    async def released(name):
+        stack.callback((machine := ReleasedMachine(tmp_path / name, "0.4.0")).end)
+        ticket = (await anna.do("invite"))["ticket"]
+        await trio.to_thread.run_sync(machine.ok, "join", ticket, *LOOPBACK_ONLY)
+        return machine
+
+    with ExitStack() as stack:
+        async with mesh_of(tmp_path) as mesh:
+            anna, written = mesh.anna, await bodies(mesh.anna)
+            scaler, early = await mesh.join("scaler"), await released("early")
+            await admit_runners(scaler, 2_000, written)
+            await mesh.agree(anna, scaler)
+            before = await agreed_hash(anna, early)
+            assert len((await anna.do("revoke", who="scaler", yes=True))["out"]) == 2_001
+            assert (runs(anna), anna.node.replica.state_hash()) == (2_000, before)
+            assert len(anna.node.replica.entry_store.ledger.members()) == 2
+            assert await agreed_hash(anna, early) == before
+            assert await agreed_hash(anna, await released("late")) == before
+            assert (await scaler.do("status"))["revoked"]
