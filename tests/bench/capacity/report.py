@@ -23,7 +23,7 @@ def _figure(value: float, scale: float = 1, unit: str = "") -> str:
     return f"{value:,.0f}{unit}" if abs(value) >= 10 else f"{value:.2g}{unit}"
 
 
-def _markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+def markdown(header: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     rule = ["---", *["---:"] * (len(header) - 1)]
     return "\n".join(f"| {' | '.join(row)} |" for row in (header, rule, *rows))
 
@@ -71,7 +71,7 @@ def tables(results: Results) -> str:
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),
         *("CPU", "Generator CPU", "Memory"),
     )
-    return f"{_markdown(top, summary)}\n\n{_markdown(header, details)}"
+    return f"{markdown(top, summary)}\n\n{markdown(header, details)}"
 
 
 def _scaled(value: float, ticks: Sequence[float], start: float, end: float) -> float:
