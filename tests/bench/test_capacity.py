@@ -16,7 +16,6 @@ _WORK = {
     "replayed": (1, 1),
     "local": (1, 1),
     "copies": 1,
-    "catch_up_s": 1,
 }
 
 

@@ -1,106 +1,121 @@
-"""Links between regions on loopback: a proxy before each node delays, counts and cuts them."""
+"""
+Links between regions on loopback: a proxy before each node delays, counts and cuts them.
+
+It uses asyncio's callbacks, since it shares the machine with the nodes and carries all their bytes.
+"""
 
 from __future__ import annotations
 
-import math
-import os
-from contextlib import suppress
+import asyncio
+from collections import deque
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from functools import partial
-from pathlib import Path
 from typing import Final
 
-import trio
 from attrs import define, field
 
 #: One-way delays, roughly those between Virginia, Frankfurt and Singapore.
 DELAYS_S: Final = {("eu", "us"): 0.045, ("asia", "eu"): 0.08, ("asia", "us"): 0.11}
-REGIONS: Final = ("us", "eu", "asia")
-_ERRORS: Final = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
+#: The address from which each region dials.
+SOURCES: Final = {"us": "127.0.0.2", "eu": "127.0.0.3", "asia": "127.0.0.4"}
+_LAUNCHER: Final = """
+import functools, runpy, trio
+trio.open_tcp_stream = functools.partial(trio.open_tcp_stream, local_address={!r})
+runpy.run_module("cli", run_name="__main__")
+"""
+
+
+def launcher(region: str) -> tuple[str, ...]:
+    """Return Python's arguments for a `mesh` command that dials from *region*."""
+    return "-c", _LAUNCHER.format(SOURCES[region])
 
 
 @define(eq=False)
 class Endpoint:
-    """A node's process, its own port, and the proxy's address, which it advertises."""
+    """A node's own port, once it is known, and the proxy's address, which it advertises."""
 
     region: str
     advertised: str = ""
-    pid: int = 0
     port: int = 0
 
 
 @define(eq=False)
 class Wan:
-    nursery: trio.Nursery
+    loop: asyncio.AbstractEventLoop
     #: TCP payload, in both directions.
     sent_bytes: int = 0
-    _endpoints: list[Endpoint] = field(factory=list)
-    _isolated: str = ""
-    _crossing: dict[trio.CancelScope, set[str]] = field(factory=dict)
+    isolated: str = ""
+    sides: set[_Side] = field(factory=set)
 
-    async def add(self, region: str) -> Endpoint:
-        self._endpoints.append(endpoint := Endpoint(region))
-        serve = partial(trio.serve_tcp, partial(self._serve, endpoint), 0, host="127.0.0.1")
-        (listener,) = await self.nursery.start(serve)
-        endpoint.advertised = f"127.0.0.1:{listener.socket.getsockname()[1]}"
+    @classmethod
+    @contextmanager
+    def running(cls) -> Iterator[Wan]:
+        loop = asyncio.new_event_loop()
+        with ThreadPoolExecutor() as pool:
+            pool.submit(loop.run_forever)
+            try:
+                yield cls(loop)
+            finally:
+                loop.call_soon_threadsafe(loop.stop)
+
+    def add(self, region: str) -> Endpoint:
+        endpoint = Endpoint(region)
+        serve = self.loop.create_server(partial(_Side, self, endpoint), "127.0.0.1", 0)
+        (listener,) = asyncio.run_coroutine_threadsafe(serve, self.loop).result().sockets
+        endpoint.advertised = f"127.0.0.1:{listener.getsockname()[1]}"
         return endpoint
 
     def isolate(self, region: str) -> None:
         """Break and refuse the links between *region* and the others; "" heals the partition."""
-        self._isolated = region
-        for scope, regions in self._crossing.items():
-            if region in regions:
-                scope.cancel()
 
-    def _caller(self, stream: trio.SocketStream) -> Endpoint | None:
-        """Find the process at the other end, since all connections come from one address."""
-        ends = stream.socket.getpeername(), stream.socket.getsockname()
-        wanted = " ".join(f"0100007F:{port:04X}" for _, port in ends)
-        lines = Path("/proc/net/tcp").read_text().splitlines()
-        names = {f"socket:[{line.split()[9]}]" for line in lines if wanted in line}
-        for endpoint in self._endpoints:
-            for path in Path(f"/proc/{endpoint.pid}/fd").glob("*"):
-                with suppress(OSError):
-                    if os.readlink(path) in names:  # noqa: PTH115 - it is no path
-                        return endpoint
-        return None
+        def cut() -> None:
+            self.isolated = region
+            for side in self.sides:
+                if region in side.regions:
+                    side.transport.abort()
 
-    async def _serve(self, callee: Endpoint, near: trio.SocketStream) -> None:
-        with suppress(*_ERRORS):
-            caller = self._caller(near)
-            regions = (
-                {caller.region, callee.region}
-                if caller and caller.region != callee.region
-                else set()
-            )
-            if caller is None or not callee.port or self._isolated in regions:
+        self.loop.call_soon_threadsafe(cut)
+
+
+class _Side(asyncio.Protocol):
+    """One of the two connections of a link. `regions` is empty within a region."""
+
+    def __init__(self, wan: Wan, callee: Endpoint, other: _Side | None = None) -> None:
+        self._wan, self._callee, self._other = wan, callee, other
+        self._delayed: deque[bytes] = deque()
+        self.regions: tuple[str, ...] = other.regions if other else ()
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        self.transport = transport
+        self._wan.sides.add(self)
+        if self._other is None:
+            transport.pause_reading()
+            self._dialling = asyncio.create_task(self._dial())
+
+    async def _dial(self) -> None:
+        wan, callee, peer = self._wan, self._callee, self.transport.get_extra_info("peername") or ()
+        both = {callee.region, *(region for region, host in SOURCES.items() if host in peer)}
+        self.regions = tuple(sorted(both)) if len(both) > 1 else ()
+        if callee.port and wan.isolated not in self.regions:
+            with suppress(OSError):
+                far = partial(_Side, wan, callee, self)
+                _, self._other = await wan.loop.create_connection(far, "127.0.0.1", callee.port)
+                self.transport.resume_reading()
                 return
-            delay_s = DELAYS_S.get(tuple(sorted(regions)), 0.0)
-            async with (
-                await trio.open_tcp_stream("127.0.0.1", callee.port) as far,
-                trio.open_nursery() as nursery,
-            ):
-                self._crossing[nursery.cancel_scope] = regions
-                for source, sink in ((near, far), (far, near)):
-                    put, taken = trio.open_memory_channel(math.inf)
-                    nursery.start_soon(self._read, source, put, delay_s)
-                    nursery.start_soon(_write, taken, sink, nursery.cancel_scope)
-            del self._crossing[nursery.cancel_scope]
+        self.transport.abort()
 
-    async def _read(
-        self, source: trio.SocketStream, put: trio.MemorySendChannel, delay_s: float
-    ) -> None:
-        with put, suppress(*_ERRORS):
-            async for data in source:
-                self.sent_bytes += len(data)
-                put.send_nowait((trio.current_time() + delay_s, data))
+    def data_received(self, data: bytes) -> None:
+        self._wan.sent_bytes += len(data)
+        self._delayed.append(data)
+        self._wan.loop.call_later(DELAYS_S.get(self.regions, 0), self._forward)
 
+    def connection_lost(self, _: Exception | None) -> None:
+        self._wan.sides.discard(self)
+        self.data_received(b"")
 
-async def _write(
-    taken: trio.MemoryReceiveChannel, sink: trio.SocketStream, link: trio.CancelScope
-) -> None:
-    with suppress(*_ERRORS):
-        async for due_s, data in taken:
-            if due_s > trio.current_time():
-                await trio.sleep_until(due_s)
-            await sink.send_all(data)
-    link.cancel()
+    def _forward(self) -> None:
+        data = self._delayed.popleft()
+        if self._other and not (sink := self._other.transport).is_closing():
+            sink.write(data) if data else sink.close()

@@ -22,12 +22,12 @@ import tempfile
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from itertools import cycle, islice
 from pathlib import Path
 from typing import Final
 
-import trio
 from attrs import define, field
 
 from capability.data_body import parse_op
@@ -40,11 +40,12 @@ from mesh.worknode.text import id_text
 from tests.bench.capacity.nodes import CURRENT, Node, wait_until
 from tests.bench.capacity.report import markdown
 from tests.bench.measure import cpu_s, machine
-from tests.bench.wan import REGIONS, Wan
+from tests.bench.wan import SOURCES, Wan, launcher
 from tests.released.release import COMMITS
 
 #: One heartbeat interval.
 _IDLE_S: Final = 15
+_STARTED_AT_ONCE: Final = 4
 _SINGLES: Final = 5
 _TASKS_PER_NODE: Final = 2
 _TASK_S: Final = 4
@@ -71,24 +72,30 @@ class Run:
 
     def start(self, size: int, version: str, stack: ExitStack) -> None:
         (self.folder / "runs").touch()
-        for number, region in enumerate(islice(cycle(REGIONS), size)):
-            node = Node(self.folder / f"node-{number}", version)
-            if self.nodes:
-                prepare_join(
-                    node.home, self.nodes[0].ask("invite")["ticket"], node.home.name, wall_ms()
-                )
-            else:
-                node.run("init", "--name", "bench")
-            end = trio.from_thread.run(self.wan.add, region)
+        regions = list(islice(cycle(SOURCES), size))
+        for number, region in enumerate(regions):
+            self.nodes.append(Node(self.folder / f"node-{number}", version, launcher(region)))
+        founder, *others = self.nodes
+
+        def up(node: Node, region: str) -> None:
+            end = self.wan.add(region)
             stack.enter_context(
                 node.running("up", "--region", region, "--advertise", end.advertised)
             )
-            end.pid, end.port = node.pid, int(node.ask("status")["listen"][0].rpartition(":")[2])
-            self.nodes.append(node)
+            end.port = int(node.ask("status")["listen"][0].rpartition(":")[2])
+
+        print(f"{size} nodes: starting", file=sys.stderr)
+        founder.run("init", "--name", "bench")
+        up(founder, regions[0])
+        for node in others:
+            prepare_join(node.home, founder.ask("invite")["ticket"], node.home.name, wall_ms())
+        with ThreadPoolExecutor(_STARTED_AT_ONCE) as pool:
+            list(pool.map(up, others, regions[1:]))
         self.agree()
-        for node in self.nodes:
-            words = ("work", "--no-keep-awake", "--", "sh", "-c", _COMMAND)
-            stack.enter_context(node.spawn(*words, cwd=self.folder))
+        words = ("work", "--no-keep-awake", "--", "sh", "-c", _COMMAND)
+        spawned = (Node(node.home, version).spawn(*words, cwd=self.folder) for node in self.nodes)
+        for worker in list(map(stack.enter_context, spawned)):
+            stack.callback(worker.terminate)
         wait_until(lambda: all(any(node.home.glob("workers/*")) for node in self.nodes), "workers")
         # Each node's first claim loads code and registers its agent.
         self.finish(self.create(size, _TASK_S))
@@ -149,11 +156,11 @@ class Run:
         with self.phase("partitioned") as tasks:
             tasks.extend(self.create(count, _TASK_S))
             time.sleep(_TASK_S / 2)
-            trio.from_thread.run_sync(self.wan.isolate, REGIONS[-1])
+            self.wan.isolate("asia")
             wait_until(lambda: self.runs().keys() >= set(tasks), "every task to start")
             time.sleep(_TASK_S)
         with self.phase("healed"):
-            trio.from_thread.run_sync(self.wan.isolate, "")
+            self.wan.isolate("")
             self.finish(tasks)
             self.agree()
 
@@ -177,19 +184,13 @@ class Run:
             )
 
 
-async def run(size: int, version: str) -> list[tuple[str, ...]]:
-    def measure(wan: Wan) -> list[tuple[str, ...]]:
-        with tempfile.TemporaryDirectory(prefix="bench-") as folder:
-            one = Run(Path(folder), wan)
-            with ExitStack() as stack:
-                one.start(size, version, stack)
-                one.measure()
-            return list(one.rows())
-
-    async with trio.open_nursery() as nursery:
-        rows = await trio.to_thread.run_sync(measure, Wan(nursery))
-        nursery.cancel_scope.cancel()
-    return rows
+def run(size: int, version: str) -> list[tuple[str, ...]]:
+    with tempfile.TemporaryDirectory(prefix="bench-") as folder, Wan.running() as wan:
+        one = Run(Path(folder), wan)
+        with ExitStack() as stack:
+            one.start(size, version, stack)
+            one.measure()
+        return list(one.rows())
 
 
 def main() -> None:
@@ -201,7 +202,7 @@ def main() -> None:
     parser.add_argument("--nodes", nargs="+", type=int, default=(5, 30))
     parser.add_argument("--version", choices=(CURRENT, *COMMITS), default=CURRENT)
     options, load = parser.parse_args(), os.getloadavg()[0]
-    rows = [row for size in options.nodes for row in trio.run(run, size, options.version)]
+    rows = [row for size in options.nodes for row in run(size, options.version)]
     header = ("", "Claims per task", "Runs per task", "kB per task and node", "kB/s per node")
     print(f"{machine()}. Load average before the run: {load:.1f}. All state hashes matched.\n")
     print(markdown((*header, "CPU per node", "Took", "Load"), rows))

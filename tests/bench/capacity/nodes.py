@@ -8,6 +8,7 @@ import shlex
 import socket
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -78,9 +79,12 @@ class Node:
     pid: int
     started_s: float
 
-    def __init__(self, home: Path, version: str = CURRENT) -> None:
+    def __init__(
+        self, home: Path, version: str = CURRENT, program: Sequence[str] = ("-m", "cli")
+    ) -> None:
         self.home, self.version, self._environment = home, version, environment(version)
-        self._command = [sys.executable, "-m", "cli", "--home", str(home)]
+        self._command = [sys.executable, *program, "--home", str(home)]
+        self._asking = threading.Lock()
 
     def run(self, *words: str) -> Any:
         """Run a command, and return its JSON data."""
@@ -121,9 +125,12 @@ class Node:
 
     def ask(self, operation: str, **arguments: Any) -> Any:
         """Call an operation, again and again while the node is too busy for it."""
-        self._lines.write(json.dumps({"op": operation, "arguments": arguments}).encode() + b"\n")
-        self._lines.flush()
-        response = json.loads(self._lines.readline())
+        with self._asking:
+            self._lines.write(
+                json.dumps({"op": operation, "arguments": arguments}).encode() + b"\n"
+            )
+            self._lines.flush()
+            response = json.loads(self._lines.readline())
         if response.get("error", {}).get("retryable"):
             time.sleep(1)
             return self.ask(operation, **arguments)
@@ -200,7 +207,7 @@ class Project:
         options, script, _ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
-        words += ("--no-keep-awake",) if self._node.version == CURRENT else ()
+        words += ("--no-keep-awake",) if self._node.version in {CURRENT, "0.4.0"} else ()
         with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
             yield self._worker
 

@@ -46,7 +46,6 @@ def tables(results: Results) -> str:
             f"{trial.entries_per_task:.1f}",
             *(f"{done:,} of {due:,}" for done, due in (trial.replayed, trial.local)),
             f"{trial.copies:,}",
-            _figure(trial.catch_up_s, unit=" s"),
         )
         for name, trial in results.items()
     ]
@@ -56,6 +55,7 @@ def tables(results: Results) -> str:
             f"{step.agents:,}{', held' * step.is_held}",
             _figure(step.entries_per_s),
             *(_figure(s, 1e3, " ms") for s in (step.lag_s, step.delay_s)),
+            _figure(step.index_s, unit=" s"),
             *(_figure(share, 100, "%") for share in (step.cpu, step.generator_cpu)),
             _figure(step.memory_bytes, 2**-20, " MiB"),
         )
@@ -65,11 +65,10 @@ def tables(results: Results) -> str:
     top = (
         *("", "Agents served", "Overloaded at", "Finished tasks before", "Entries per task"),
         *("Replayed tasks completed", "Local tasks completed", "Files copied"),
-        "Index caught up after",
     )
     header = (
         *("", "Agents", "Entries received per second", "Lag, p99", "Local delay, p99"),
-        *("CPU", "Generator CPU", "Memory"),
+        *("Index behind", "CPU", "Generator CPU", "Memory"),
     )
     return f"{markdown(top, summary)}\n\n{markdown(header, details)}"
 

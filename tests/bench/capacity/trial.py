@@ -5,9 +5,10 @@ from __future__ import annotations
 import gc
 import math
 import shutil
+import sqlite3
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -120,11 +121,26 @@ def _p99(values: Sequence[float]) -> float:
     return percentile(values, 0.99) if values else 0.0
 
 
+def _indexed_tasks(node: Node) -> int:
+    """Count the tasks in the index file. A query would first bring it up to date."""
+    with closing(
+        sqlite3.connect(f"{(node.home / 'index.db').as_uri()}?mode=ro", uri=True)
+    ) as index:
+        return index.execute("SELECT count(*) FROM item WHERE kind = 'task'").fetchone()[0]
+
+
+def _catch_up(node: Node) -> int:
+    """Bring the index up to date, and return how many tasks it lacked."""
+    before = _indexed_tasks(node)
+    node.ask("search", text="nosuchword")
+    return _indexed_tasks(node) - before
+
+
 async def _step(
-    pid: int, peers: Peers, local: _LocalAgents, machines: int, seconds: float
+    node: Node, peers: Peers, local: _LocalAgents, machines: int, seconds: float
 ) -> Result:
     def clocks() -> tuple[float, ...]:
-        return trio.current_time(), cpu_s(pid), time.process_time(), peers.written
+        return trio.current_time(), cpu_s(node.pid), time.process_time(), peers.written
 
     def is_lost() -> bool:
         """Whether the node is far behind, or no remainder of the step can make up for the past."""
@@ -137,6 +153,7 @@ async def _step(
         )
 
     await peers.grow(machines)
+    await trio.to_thread.run_sync(_catch_up, node)
     # A collection would pause the generator.
     gc.collect()
     gc.freeze()
@@ -152,15 +169,17 @@ async def _step(
                     nursery.cancel_scope.cancel()
     took_s, node_s, own_s, entries = (b - a for a, b in zip(before, clocks(), strict=True))
     await peers.drain()
-    return Result(
+    result = Result(
         machines=machines,
         entries_per_s=entries / took_s,
         lag_s=_p99(peers.lags_s),
         delay_s=max(_p99(local.delays_s), local.overdue_s),
         cpu=node_s / took_s,
         generator_cpu=own_s / took_s,
-        memory_bytes=rss_bytes(pid),
+        memory_bytes=rss_bytes(node.pid),
     )
+    lacking = await trio.to_thread.run_sync(_catch_up, node)
+    return evolve(result, index_s=lacking * TASK_S / (result.agents + local.jobs))
 
 
 @define
@@ -200,7 +219,7 @@ async def _steps(
         for machines in plan.machines or search:
             for _ in range(2):
                 began_s = time.monotonic() - node.started_s
-                plan.on_step(step := await _step(node.pid, peers, local, machines, plan.seconds))
+                plan.on_step(step := await _step(node, peers, local, machines, plan.seconds))
                 has_imported = began_s < _WARM_S and time.monotonic() - node.started_s > LOAD_S
                 if step.keeps_up or (step.cpu > _BUSY and not has_imported):
                     break
@@ -209,7 +228,7 @@ async def _steps(
                 break
         while plan.hold_s and (machines := next_hold(steps)):
             await trio.sleep(max(0, node.started_s + _WARM_S - time.monotonic()))
-            step = await _step(node.pid, peers, local, machines, plan.hold_s)
+            step = await _step(node, peers, local, machines, plan.hold_s)
             steps.append(evolve(step, is_held=True))
             plan.on_step(steps[-1])
         nursery.cancel_scope.cancel()
@@ -223,9 +242,6 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         node.wait_until_idle()
         with _LocalAgents.working(node, aged.mode, plan.jobs) as local:
             steps, peers = trio.run(_steps, node, aged, local, plan)
-            ended_s = time.monotonic()
-        node.ask("search", text="nosuchword")
-        catch_up_s = time.monotonic() - ended_s
         own = sum(node.completed(node=project.id) for project in local.projects)
         replayed = node.completed() - own - aged.tasks
     gc.unfreeze()
@@ -237,5 +253,4 @@ def run_trial(aged: AgedHome, folder: Path, plan: Plan) -> Trial:
         replayed=(replayed, round(peers.written / entries_per_task)),
         local=(own, local.created),
         copies=len(BlobStore.of(node.home).scan().keys() & peers.served),
-        catch_up_s=catch_up_s,
     )

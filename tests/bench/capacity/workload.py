@@ -16,6 +16,8 @@ TASK_S: Final = 60.0
 LOCAL_AGENTS: Final = 20
 #: The limit on replication lag and on the delay of local calls, at the 99th percentile.
 LAG_S_MAX: Final = 1.0
+#: The limit on how far the search index is behind.
+INDEX_S_MAX: Final = 10.0
 TITLE_BYTES: Final = 40
 RESULT_BYTES: Final = 200
 LOG_BYTES: Final = 2_000
@@ -43,6 +45,7 @@ class Result:
         lag_s: From when an entry was due to be sent until the node had committed and relayed it;
             99th percentile.
         delay_s: From when a local task was due until the node had created it; 99th percentile.
+        index_s: How many seconds of the load the search index lacked at the end.
         cpu: The share of one core that the node used.
         generator_cpu: The same for the process that plays the peers.
     """
@@ -54,6 +57,7 @@ class Result:
     cpu: float
     generator_cpu: float
     memory_bytes: int
+    index_s: float = 0.0
     is_held: bool = False
 
     @property
@@ -67,7 +71,7 @@ class Result:
 
     @property
     def keeps_up(self) -> bool:
-        return self.worst_s < LAG_S_MAX
+        return self.worst_s < LAG_S_MAX and self.index_s < INDEX_S_MAX
 
 
 @frozen(kw_only=True)
@@ -80,7 +84,6 @@ class Trial:
         replayed: The other machines' tasks that it saw completed, and those due by their entries.
         local: Its own workers' completed tasks, and those that they were given meanwhile.
         copies: The other machines' files that it has fetched.
-        catch_up_s: How long a search waited for the index after the last step.
     """
 
     steps: list[Result]
@@ -89,4 +92,3 @@ class Trial:
     replayed: tuple[int, int]
     local: tuple[int, int]
     copies: int
-    catch_up_s: float
