@@ -14,7 +14,7 @@ from tests.killing import kill
 from tests.released.mixed import converge
 from tests.test_manual import BLOCK, Reader
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.timeout(1_800)]
 
 WAIT_S_MAX = 300
 #: A runner that is to be stopped waits in its task.

@@ -38,6 +38,7 @@ async def agreed_hash(member, machine):
             await trio.sleep(1)
 
 
+@pytest.mark.timeout(900)
 async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
     async def released(name):
         stack.callback((machine := ReleasedMachine(tmp_path / name, "0.4.0")).end)

@@ -43,6 +43,7 @@ class TablePage:
     leaves: array[int]
     lanes: array[int]
     _written: dict[NodeKey, array[int]] = field(factory=dict, init=False, repr=False)
+    _citing: dict[bytes, array[int]] = field(factory=dict, init=False, repr=False)
 
     @classmethod
     def of(cls, ids: Sequence[bytes], rows: Sequence[TableRow]) -> TablePage:
@@ -112,8 +113,11 @@ class TablePage:
         return self._written
 
     def citing(self, leaf: bytes) -> list[int]:
-        """Return the rows of the entries that cite a grant."""
-        return [row for row, at in enumerate(self.leaves) if self.names[at] == leaf]
+        """Return the rows of the entries that cite a grant. Cost: O(rows), once."""
+        if not self._citing:
+            for row, at in enumerate(self.leaves):
+                self._citing.setdefault(self.names[at], array("H")).append(row)
+        return list(self._citing.get(leaf, ()))
 
 
 def _little_endian(column: array[int]) -> array[int]:
