@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from time import perf_counter
 from typing import Final
 
@@ -28,20 +29,25 @@ class TimeSlices:
     Attributes:
         is_background: Whether it is background work, which gives way to calls and peers.
         is_deferrable: Whether it also all but stops while the node is overloaded.
+        patience_s: For how long background work gives way. A node that is never idle leaves it a
+            tenth of the time, which is too little for work that grows with the node's load.
     """
 
     node: Node
     is_background: bool = False
     is_deferrable: bool = False
+    patience_s: float = inf
+    _created_s: float = field(factory=perf_counter)
     _began_s: float = field(factory=perf_counter)
 
     async def next(self) -> None:
         """Yield to other trio tasks if the current time slice is used up. Call this often."""
         if perf_counter() - self._began_s < SLICE_S:
             return
+        is_patient = perf_counter() - self._created_s < self.patience_s
         if self.is_deferrable and self.node.is_overloaded:
-            await trio.sleep(DEFERRED_S)
-        if self.is_background:
+            await trio.sleep(DEFERRED_S if is_patient else QUIET_S)
+        if self.is_background and is_patient:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
         if self.is_background:

@@ -39,6 +39,8 @@ from mesh.worknode.store import PROGRESS, Store
 
 #: The period of background indexing. A task that changes often within it is indexed only once.
 PERIOD_S: Final = 5.0
+#: How long a pass gives way to calls and peers, before it takes turns with them.
+PATIENCE_S: Final = 1.0
 #: The longest wait for a change. A first query or a discarded file calls for work without one.
 _QUIET_S: Final = 60.0
 #: Queued Worknodes that any query waits for: about a second of work.
@@ -564,8 +566,11 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
             if node.replica.entry_store.is_behind:
                 index.purge()
             elif index.exists or not only_if_used:
-                slices = TimeSlices(node, is_background=True, is_deferrable=True)
-                await index.refresh(slices, rounds=1)
+                slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
+                # Changes keep coming, whereas the history of a rebuild can wait.
+                await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
+                if index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
+                    await index.refresh(slices(), rounds=1)
             return None
         return PERIOD_S
 
