@@ -18,16 +18,17 @@ from typing import Final
 import trio
 import trio.lowlevel
 
-from capability.ids import TRASH, WorknodeId
+from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, MeshError, StorageError
 from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
-from mesh.core.writes import Move, SetRegister, Write
+from mesh.core.writes import Move, SetRegister
 from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, local_agent, process_of
+from mesh.features.files.retention import is_present
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
@@ -46,6 +47,7 @@ from mesh.observe.processes import is_running
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.replica.transient import is_ephemeral
 from mesh.storage import attempt_logs, local_agents, spool, worker_registry
 from mesh.worknode.node_profile import has_left
 from mesh.worknode.resolve import resolve
@@ -59,7 +61,7 @@ REAP_S: Final = 1.0
 ENDED_S: Final = 604_800
 #: How often ended agents are archived and old attempt logs are deleted.
 TIDY_S: Final = 3_600
-#: Agents archived per pass, so that they fit in one write. The rest wait for the next pass.
+#: Agents archived in one write.
 TIDY_MAX: Final = 200
 #: A delivery is held for review once this many landers of one machine have died on it. A guess.
 LANDER_DEATHS_MAX: Final = 5
@@ -131,26 +133,31 @@ async def _forget_departed_peers(node: Node) -> None:
 
 async def archive_ended_agents(node: Node) -> None:
     """
-    Archive the records of this node's agents whose process has ended, once a week old.
+    Archive the agents of past ephemeral members, and this node's ended ones once a week old.
 
-    Every shell that claims a task gets such a record, so a month leaves thousands. Task results
-    still show the archived agents' names.
+    Every runner, and every shell that claims a task, gets such a record, so a month leaves
+    thousands. Task results still show the archived agents' names.
     """
-    replica, before_ms = node.replica, node.now().wall_ms - 1_000 * ENDED_S
-    moves: list[Write] = []
-    for agent in replica.store.siblings(folder(replica)):
-        origin, creation = replica.store.origins.get(agent), replica.store.creation(agent)
-        is_own = origin is not None and origin.key[:32] == node.node_key
-        if not is_own or creation is None or milliseconds(creation[1].hlc) > before_ms:
-            continue
-        process = process_of(replica, agent)
-        if process is not None and not is_running(process):
-            moves.append(Move(agent, TRASH))
-        if len(moves) == TIDY_MAX:
-            break
-    if moves:
-        with suppress(Denied):  # Not every member may archive.
-            await node.submit(moves)
+    agents, slices = list(node.replica.store.siblings(folder(node.replica))), TimeSlices(node)
+    with suppress(Denied):  # Not every member may archive.
+        for at in range(0, len(agents), TIDY_MAX):
+            ended = [agent for agent in agents[at : at + TIDY_MAX] if _has_ended(node, agent)]
+            if ended:
+                await node.submit([Move(agent, TRASH) for agent in ended])
+            await slices.next()
+
+
+def _has_ended(node: Node, agent: WorknodeId) -> bool:
+    replica = node.replica
+    origin, creation = replica.store.origins.get(agent), replica.store.creation(agent)
+    if origin is None or creation is None:
+        return False
+    if (author := NodeKey(origin.key[:32])) != node.node_key:
+        return is_ephemeral(replica, author) and not is_present(node, author)
+    if milliseconds(creation[1].hlc) > node.now().wall_ms - 1_000 * ENDED_S:
+        return False
+    process = process_of(replica, agent)
+    return process is not None and not is_running(process)
 
 
 def _clean_up_files(home: Path, now_s: float) -> None:

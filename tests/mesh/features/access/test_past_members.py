@@ -2,6 +2,7 @@
 
 import pytest
 
+from mesh.features.tasks.claim_reaper import archive_ended_agents
 from mesh.node.clock import wall_ms
 from mesh.replica.authority import cutting
 from mesh.worknode.text import iso
@@ -78,3 +79,16 @@ async def test_work_that_a_ticket_used_twice_has_voided_is_reported(tmp_path, mo
         assert [fork["is_ticket"] for fork in (await east.do("status"))["forks"]] == [True]
         advance(monkeypatch, east.node, 8)
         assert (await east.do("report"))["causes"] == []
+
+
+async def test_the_agents_of_a_runner_that_has_left_are_archived(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        runners = [await mesh.join(name, ephemeral=True) for name in ("past", "present")]
+        for runner in runners:
+            await runner.do("claim", "coder", node=await runner.new("job"))
+        await runners[0].do("leave", yes=True)
+        await mesh.agree(mesh.anna, *runners)
+        await archive_ended_agents(mesh.anna.node)
+        listed = await mesh.anna.do("list", kind="agent")
+        assert [agent["title"] for agent in listed] == ["coder at present"]
+        assert (await mesh.anna.do("status"))["members"] == 2
