@@ -85,11 +85,11 @@ class Cluster:
             stack.callback(self._close)
             founder, *others = self.names
             init_mesh(self.home(founder), "test", wall_ms(), node_name=founder)
-            self.restart(founder)
+            self._start(founder)
             for name in others:
                 invited = self._running[founder].call(lambda node: node.ask("invite"))
                 prepare_join(self.home(name), invited["ticket"], name, wall_ms())
-                self.restart(name)
+                self._start(name)
             self.converge()
             self._stack = stack.pop_all()
         return self
@@ -153,8 +153,7 @@ class Cluster:
         """Start a killed node. It releases the claims of its earlier sessions that had no name."""
         if name in self._running:
             raise Conflict(f"the node {name} is running", hint="kill it first")
-        self._running[name] = NodeThread(self._opened(name, self.home(name)))
-        self._running[name].started.result()
+        self._start(name)
         self._rewire()
 
     def converge(self, timeout_s: float = 60.0) -> None:
@@ -181,6 +180,10 @@ class Cluster:
                     hint="let the agents finish first, or pass a longer timeout_s",
                 )
             time.sleep(_POLL_S)
+
+    def _start(self, name: str) -> None:
+        self._running[name] = NodeThread(self._opened(name, self.home(name)))
+        self._running[name].started.result()
 
     def _thread(self, name: str) -> NodeThread:
         self.home(name)
