@@ -82,6 +82,7 @@ def main(arguments):
             sys.exit(f"tests/released/accepted.toml: {error}")
         command = [sys.executable, "-m", "pytest", "-p", "tests.released.selection"]
         command += ["--dist=worksteal", "-o", f"testpaths={' '.join(_paths(folder))}"]
+        command += ["--continue-on-collection-errors"]
         command += [f"--changed-in={ROOT}" if word == "--changed" else word for word in arguments]
         code = subprocess.call(command, cwd=folder)
     return 0 if "--changed" in arguments and code == pytest.ExitCode.NO_TESTS_COLLECTED else code

@@ -34,6 +34,7 @@ PUBLIC_MODULES = (
     "mesh.core.errors",
     "mesh.core.inputs",
     "mesh.core.writes",
+    "mesh.testing",
     "worknode_mesh",
 )
 PUBLIC_OBJECTS = (

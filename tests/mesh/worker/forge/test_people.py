@@ -11,6 +11,7 @@ from mesh.worker.protocols import Abort, Outcome
 from tests.mesh.worker.forge.front import Response, serving
 from tests.mesh.worker.forge.test_pull_requests import reaches
 from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.git.test_landing_message import deliver
 
 pytestmark = pytest.mark.full
 AMEND = "git rm -q secret; git commit -q --amend --no-edit"
@@ -195,3 +196,12 @@ def test_an_ssh_alias_is_resolved(tmp_path, monkeypatch, alias, real, host):
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
     assert Location.of_remote(f"git@{alias}:acme/app") == Location(f"https://{host}", "acme/app")
+
+
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_a_description_has_a_commands_output_only_on_request(team, is_requested):
+    worker = team.worker()
+    sh(worker.clone, f"git config mesh.commitOutput {is_requested}")
+    deliver(worker, team.person.new("Dump"), "touch schema", "login walnut", is_agent=False)
+    worker.land()
+    assert ("walnut" in team.forge.pull(1).body) == is_requested
