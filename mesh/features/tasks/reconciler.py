@@ -67,7 +67,8 @@ async def run_reconciler(node: Node) -> None:
 
 async def reconcile(node: Node) -> None:
     """Make one pass. Cost: O(changed items, open goals, and tasks in review or with a question)."""
-    changes, slices = node.services.get(_Changes), TimeSlices(node, is_background=True)
+    changes = node.services.get(_Changes)
+    slices = TimeSlices(node, is_background=True, patience_s=RECONCILE_S)
     await node.settled()
     if changes.store is not (store := node.replica.store):
         changes.store, changes.items = store, store.follow()
