@@ -12,7 +12,7 @@ from typing import Final, TypedDict
 
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN
-from capability.permissions import ARCHIVE, WRITE
+from capability.permissions import ARCHIVE, PLAN, WRITE
 from mesh.core.errors import Precondition
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.authority import is_agent, permission_filter
@@ -255,7 +255,8 @@ def _decision_writes(
             yield SetRegister(task, NS_PLAIN, PAUSE, None)
         elif task in subtasks:
             yield from writer_for(context, task).rejected()
-            if permission_filter(context, ARCHIVE)(task):
+            # One grant must cover the whole entry.
+            if permission_filter(context, ARCHIVE | PLAN | WRITE)(task):
                 yield Move(task, TRASH)
         elif is_unapproved(replica, task):
             # It was proposed at the same time, on the other side of a partition.

@@ -208,3 +208,14 @@ async def test_the_root_of_a_new_mesh_is_refused_like_any_container(tmp_path):
     async with mesh_of(tmp_path) as mesh:
         with pytest.raises(Precondition):
             await mesh.anna.do("done", node="/")
+
+
+async def test_a_member_who_may_plan_by_a_second_grant_can_reject_a_breakdown(tmp_path: Path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben = mesh.anna, await mesh.join("ben")
+        await anna.do("grant", who="ben", role="executive")
+        goal = await anna.new("Shop", breakdown=True)
+        tasks = await propose(anna, goal, PROPOSAL)
+        await mesh.agree(anna, ben)
+        await ben.do("review", node=goal, reject="Too large")
+        assert await stages(ben, goal, *tasks) == ["ready", "cancelled", "cancelled"]
