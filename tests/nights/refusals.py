@@ -7,7 +7,7 @@ from random import Random
 import trio
 from attrs import define, field
 
-from mesh.core.errors import MeshError
+from mesh.core.errors import Denied, MeshError
 from tests.nights.faults import cut_off
 
 #: How long an agent may go on once its node knows that its goal is cancelled.
@@ -98,6 +98,8 @@ class Refusals:
             outcome = "too late" if one.made_s is None else "made"
         except MeshError as error:
             outcome = error.message
+            if error.code == Denied.code:
+                night.violate("a person with the right roles may decide", outcome)
         night.log("person", f"on {host.name}, says no ({one.kind}) to {one.title}: {outcome}")
         # The invariants are read on one machine, which must have heard of it.
         while not night.network.agrees():  # noqa: ASYNC110

@@ -16,6 +16,7 @@ from tests.nights.corrections import Correction
 from tests.nights.draw import Options
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.night import Night, Violation
+from tests.nights.refusals import Refusal
 from tests.tiers import tiered
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(600)]
@@ -155,4 +156,15 @@ def test_a_worker_that_exceeds_its_push_rate_is_noticed(tmp_path, monkeypatch):
     night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
     night.push_rates.rate = 1
     with pytest.raises(Violation, match="no minute has more pushes than the rate"):
+        night.run()
+
+
+@pytest.mark.full
+def test_unflagged_work_that_lands_despite_a_rejection_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.features.reporting.outcomes.overridden_decisions", lambda *_: {})
+    night = Night(1, tmp_path, [], route="mesh", has_lander=False, protect=False)
+    night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
+    night.planned[1:], night.reviews.picky = [], set()
+    night.refusals.drawn = [Refusal("delivery", "t0", ("review",), 1, True, 0)]
+    with pytest.raises(Violation, match="a person's decision stands"):
         night.run()
