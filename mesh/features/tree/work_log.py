@@ -136,7 +136,11 @@ def _comments(
         elif comment.get("type") == "answer":
             yield _Fact(hlc, "answer", by, is_agent, text.removeprefix("Answer: "))
         elif text not in known:
-            yield _Fact(hlc, "comment", by, is_agent, text)
+            # A run has one ending, but each side of a partition may have rejected it.
+            delivered = (n for n, it in enumerate(runs, 1) if it.result and it.claim.hlc < hlc)
+            is_verdict = "author" not in comment and _REJECTION.match(text)
+            run = max(delivered, default=None) if is_verdict else None
+            yield _Fact(hlc, "rejection" if run else "comment", by, is_agent, text, run)
 
 
 def _with_notes(
@@ -200,7 +204,7 @@ def _merged(facts: list[_Fact]) -> list[LogEntry]:
         earlier = entries.pop(key, None)
         entries[key] = {
             "kind": fact.kind,
-            "runs": [*(earlier["runs"] if earlier else ()), *filter(None, [fact.run])],
+            "runs": sorted({*(earlier["runs"] if earlier else ()), *filter(None, [fact.run])}),
             "by": fact.by,
             "is_agent": fact.is_agent and (earlier is None or earlier["is_agent"]),
             "at": iso(milliseconds(fact.hlc)),
