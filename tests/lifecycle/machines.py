@@ -50,6 +50,11 @@ class Machine(Node):
     def known_peers(self):
         return ()
 
+    link_syncs = known_peers
+
+    def expects_peer(self):
+        return False
+
     def one_entry(self):
         return nullcontext()
 
