@@ -31,7 +31,7 @@ class Reviews:
         self.is_drawn = self.random.random() < 0.35 or night.setup.is_drawn
         self.picky = {task.title for task in night.planned if self.random.random() < 0.3}
         self.approved, self._reviewed, self._confused = set(), set(), set()
-        self._passed = set()
+        self._passed, self._rejections = set(), Counter()
 
     def command(self):
         setup = ("--worktree", "--setup", "setup") * self.night.options.setup
@@ -47,7 +47,8 @@ class Reviews:
     def heed(self, program, task):
         """Let a task's agent act on the finding, if its prompt has it."""
         count = program.stdin.count(_FINDING.encode())
-        if count > 1 and self.night.options.agent:
+        # Each side of a partition may have rejected it.
+        if count > self._rejections[task.title] and self.night.options.agent:
             self.night.violate("no fact appears twice in a prompt", task.title)
         if count:
             (program.folder / f"brief-{task.title}").touch()
@@ -74,6 +75,7 @@ class Reviews:
                 night.agent.at_fault.add(key)
         elif title in self.picky and not (folder / f"brief-{title}").exists():
             answer = f"REJECT: {_FINDING}."
+            self._rejections[title] += 1
         else:
             answer = "APPROVE: it is brief."
             self.approved.add(commit)
