@@ -111,6 +111,7 @@ def fields_of(result):
 
 
 @pytest.mark.full
+@pytest.mark.timeout(400)
 def test_home_gives_the_released_results(tmp_path, facts, release):
     results = relocated(read_home(perform, tmp_path / "home", facts["ids"]), tmp_path)
     expected = corrected(release, recorded(release, "home"))
