@@ -32,8 +32,11 @@ def main(words):
         print(*words, file=calls)
     value = dict(pairwise(words))
     if "-G" in words:
+        config = Path("config").read_text() if Path("config").exists() else ""
+        if "forkafterauthentication yes" in config and "-N" not in words:  # As OpenSSH 9.2 does.
+            sys.exit("Cannot fork into background without a command to execute.")
         print("hostname", "relay.test" if words[-1] == "alias" else words[-1])
-        print(Path("config").read_text() if Path("config").exists() else "")
+        print(config)
     elif "-N" in words:
         if Path("refuse").exists():
             sys.exit(Path("refuse").read_text())
