@@ -7,7 +7,7 @@ import trio
 
 from tests.cli.machine import LOOPBACK_ONLY, Machine
 from tests.mesh.features.access.runners import admit_runners, bodies, runs
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import mesh_of, until
 from tests.released.mixed import converge, mixed_mesh
 from tests.released.release import ReleasedMachine
 
@@ -49,13 +49,18 @@ async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
     with ExitStack() as stack:
         async with mesh_of(tmp_path) as mesh:
             anna, written = mesh.anna, await bodies(mesh.anna)
-            scaler, early = await mesh.join("scaler"), await released("early")
+            scaler = await mesh.join("scaler")
+            await mesh.close("anna")  # It receives the entries faster in bulk.
             await admit_runners(scaler, 2_000, written)
-            await mesh.agree(anna, scaler)
+            anna = await mesh.open("anna")
+            with trio.fail_after(300):
+                while anna.node.replica.port.roots() != scaler.node.replica.port.roots():  # noqa: ASYNC110
+                    await trio.sleep(1)
+            early = await released("early")
             before = await agreed_hash(anna, early)
             assert len((await anna.do("revoke", who="scaler", yes=True))["out"]) == 2_001
             assert (runs(anna), anna.node.replica.state_hash()) == (2_000, before)
             assert len(anna.node.replica.entry_store.ledger.members()) == 2
             assert await agreed_hash(anna, early) == before
             assert await agreed_hash(anna, await released("late")) == before
-            assert (await scaler.do("status"))["revoked"]
+            await until(scaler.node.replica.writer.session_grants.revocation_reason)
