@@ -5,7 +5,7 @@ Each size goes through these phases, and all nodes must have one state hash afte
 
     idle         no task
     single       one task at a time, for which all workers are idle
-    burst        two tasks per node at once, of no region
+    burst        many tasks at once, of no region
     stealing     as many, all of one region
     partitioned  a burst, during which one region is cut off until every task has started
     healed       from then until the nodes agree
@@ -47,7 +47,9 @@ from tests.released.release import COMMITS
 _IDLE_S: Final = 15
 _STARTED_AT_ONCE: Final = 4
 _SINGLES: Final = 5
-_TASKS_PER_NODE: Final = 2
+#: More than one region of the larger mesh has workers. Twice as many tasks as nodes saturate two
+#: cores for minutes.
+_BURST_TASKS: Final = 15
 _TASK_S: Final = 4
 #: A task's title is the seconds that it takes.
 _COMMAND: Final = 'echo "$MESH_TASK_ID" >> runs; sleep "$MESH_TASK_TITLE"'
@@ -97,8 +99,7 @@ class Run:
         for worker in list(map(stack.enter_context, spawned)):
             stack.callback(worker.terminate)
         wait_until(lambda: all(any(node.home.glob("workers/*")) for node in self.nodes), "workers")
-        # Each node's first claim loads code and registers its agent.
-        self.finish(self.create(size, _TASK_S))
+        self.finish(self.create(1, 1))
 
     def create(self, count: int, seconds: int, **more: object) -> list[str]:
         ask = self.nodes[0].ask
@@ -137,8 +138,7 @@ class Run:
         used = (after - start for start, after in zip(before, clocks(), strict=True))
         self.phases.append(Phase(name, tasks, *used, os.getloadavg()[0]))
 
-    def measure(self) -> None:
-        count = _TASKS_PER_NODE * len(self.nodes)
+    def measure(self, count: int) -> None:
         swarm = self.nodes[0].ask("create", title="US", kind="swarm", set={"region": "us"})["id"]
         self.agree()
         with self.phase("idle"):
@@ -155,7 +155,7 @@ class Run:
                 self.agree()
         with self.phase("partitioned") as tasks:
             tasks.extend(self.create(count, _TASK_S))
-            time.sleep(_TASK_S / 2)
+            time.sleep(1)
             self.wan.isolate("asia")
             wait_until(lambda: self.runs().keys() >= set(tasks), "every task to start")
             time.sleep(_TASK_S)
@@ -184,12 +184,12 @@ class Run:
             )
 
 
-def run(size: int, version: str) -> list[tuple[str, ...]]:
+def run(size: int, version: str, tasks: int) -> list[tuple[str, ...]]:
     with tempfile.TemporaryDirectory(prefix="bench-") as folder, Wan.running() as wan:
         one = Run(Path(folder), wan)
         with ExitStack() as stack:
             one.start(size, version, stack)
-            one.measure()
+            one.measure(tasks)
         return list(one.rows())
 
 
@@ -201,8 +201,9 @@ def main() -> None:
     )
     parser.add_argument("--nodes", nargs="+", type=int, default=(5, 30))
     parser.add_argument("--version", choices=(CURRENT, *COMMITS), default=CURRENT)
+    parser.add_argument("--tasks", type=int, default=_BURST_TASKS, help="tasks in each burst")
     options, load = parser.parse_args(), os.getloadavg()[0]
-    rows = [row for size in options.nodes for row in run(size, options.version)]
+    rows = [row for size in options.nodes for row in run(size, options.version, options.tasks)]
     header = ("", "Claims per task", "Runs per task", "kB per task and node", "kB/s per node")
     print(f"{machine()}. Load average before the run: {load:.1f}. All state hashes matched.\n")
     print(markdown((*header, "CPU per node", "Took", "Load"), rows))
