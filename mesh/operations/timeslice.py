@@ -44,10 +44,9 @@ class TimeSlices:
         """Yield to other trio tasks if the current time slice is used up. Call this often."""
         if perf_counter() - self._began_s < SLICE_S:
             return
-        is_patient = perf_counter() - self._created_s < self.patience_s
         if self.is_deferrable and self.node.is_overloaded:
-            await trio.sleep(DEFERRED_S if is_patient else QUIET_S)
-        if self.is_background and is_patient:
+            await trio.sleep(DEFERRED_S)
+        if self.is_background and perf_counter() - self._created_s < self.patience_s:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
         if self.is_background:
