@@ -71,7 +71,8 @@ class Goal:
         await self.night.pause(1, 20)
         if "A person has found that the goal is not met" in prompt:
             return self._plan("amends")
-        if prompt.startswith("You are planning"):
+        # A planner that is resumed after a rejection is not told its role again.
+        if "`MET:`" not in prompt:
             return self._plan("part", *sorted(self.flaws & {"asks", "hopeless"}))
         if self.night.options.setup and not (program.folder / "installed.cache").exists():
             self.night.violate("a judge's checkout is set up", program.folder.name)
