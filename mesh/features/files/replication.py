@@ -133,14 +133,18 @@ class Replicator:
         slices = TimeSlices(self.node, is_background=True, is_deferrable=True)
         self._takers = -inf, frozenset()
         await self._sweep_if_due(index, slices)
+        changed: list[WorknodeId] = []
         while index.store is self.node.replica.store:
-            is_sweep = not index.changed
-            item = next(self._unswept, None) if is_sweep else index.changed.pop()
+            # A set's order differs between processes, and a simulation would not replay.
+            changed = changed or sorted(index.changed)
+            is_sweep = not changed
+            item = next(self._unswept, None) if is_sweep else changed.pop()
             if item is None:
                 if self._is_recorded:
                     self._is_recorded = False
                     self.storage.blobs.note_sweep(self.node.now().wall_ms)
                 return
+            index.changed.discard(item)
             await refresh_backlog(self.node, slices)  # Expiry depends on the state of tasks.
             try:
                 if record := file_record(self.node.replica.store, item):
