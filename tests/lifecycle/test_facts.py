@@ -144,3 +144,23 @@ async def test_a_goal_keeps_the_reason_of_a_cancellation_that_its_judge_has_miss
     assert await world.meet()
     fields = Context(machine, is_running=True).view(task)["fields"]
     assert (fields["status"], fields["close_reason"]) == ("cancelled", "Not this year")
+
+
+async def test_a_lander_releases_a_delivery_that_another_machine_has_returned():
+    world, machine, _ = await begun(STARTS["corrections"])
+    await machine.call("landing_claim", "lander", node=world.task, commit=world.delivered(machine))
+    await world.take("b", "correct")
+    assert await world.meet() and machine.stage(world.task) == "running"
+    await machine.call("landing_release", "lander", node=world.task)
+    assert machine.stage(world.task) == "ready"
+
+
+async def test_a_round_that_has_missed_a_rejection_does_not_answer_it():
+    world, machine, _ = await begun(STARTS["built-goal"])
+    await world.take("b", "object")
+    for stage in "ready", "done":
+        for what in "plan", "approve", "work", "work":
+            await world.take("a", what)
+        await world.meet()
+        await world.take("a", "met")
+        assert machine.stage(world.task) == stage

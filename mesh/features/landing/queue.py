@@ -13,7 +13,7 @@ import trio
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, MeshError
-from mesh.core.writes import AddToSet, Write
+from mesh.core.writes import AddToSet, ReleaseTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -64,6 +64,7 @@ from mesh.storage import spool
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
+from mesh.worknode.review_claims import review_claims
 from mesh.worknode.stage import Stage
 
 #: Deliveries in one answer.
@@ -241,6 +242,11 @@ async def release(context: Context, args: LandingReleaseArgs) -> WorkView:
     is_mine = holder is not None and Caller.of(context).has_made(replica, holder)
     if is_mine and current_delivery(replica, task_id) is not None:
         await release_delivery(context, task_id)
+    elif is_mine and holder is not None:
+        # Another machine may have returned the delivery that this claim was to land.
+        record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
+        if holder.at in review_claims(record, state):
+            await context.submit([ReleaseTask(task_id)])
     return work_view(context, task_id)
 
 

@@ -44,7 +44,7 @@ from mesh.worknode.goals import (
     is_goal,
     is_judged,
 )
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.facts import Fact, Kind
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id
@@ -190,12 +190,20 @@ def is_last_round(replica: Replica, goal: WorknodeId) -> bool:
 
 
 def _objection(replica: Replica, goal: WorknodeId) -> str | None:
-    verdicts = [it for it in history_of(replica.store, goal).of(Kind.JUDGED) if it.ns == NS_PLAN]
-    last = (it.data for it in verdicts if not any(other.saw(it) for other in verdicts))
-    standing = (
-        it for it in last if not it.get("met") and it.get("basis") == basis_of(replica, goal)
-    )
-    return "\n\n".join(filter(None, (_text(it.get("evidence")) for it in standing))) or None
+    history = history_of(replica.store, goal)
+    verdicts = [it for it in history.of(Kind.JUDGED) if it.ns == NS_PLAN]
+    keys = {plan.about for rivals in history.plans[-1:] for plan in rivals}
+    proposals = [it for it in history.of(Kind.DELIVERED) if it.about in keys]
+
+    def stands(verdict: Fact) -> bool:
+        if verdict.data.get("met") or any(other.saw(verdict) for other in verdicts):
+            return False
+        # Work that was planned without knowing of it changes the basis, but is no answer.
+        is_missed = any(not it.saw(verdict) and not verdict.saw(it) for it in proposals)
+        return is_missed or verdict.data.get("basis") == basis_of(replica, goal)
+
+    texts = (_text(it.data.get("evidence")) for it in filter(stands, verdicts))
+    return "\n\n".join(filter(None, texts)) or None
 
 
 def judging_of(context: Context, goal: WorknodeId) -> Judging | None:
