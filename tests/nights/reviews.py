@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from functools import partial
 from random import Random
 
@@ -31,7 +31,7 @@ class Reviews:
         self.is_drawn = self.random.random() < 0.35 or night.setup.is_drawn
         self.picky = {task.title for task in night.planned if self.random.random() < 0.3}
         self.approved, self._reviewed, self._confused = set(), set(), set()
-        self._passed, self._rejections = set(), Counter()
+        self._passed, self._rejections = set(), defaultdict(set)
 
     def command(self):
         setup = ("--worktree", "--setup", "setup") * self.night.options.setup
@@ -48,7 +48,7 @@ class Reviews:
         """Let a task's agent act on the finding, if its prompt has it."""
         count = program.stdin.count(_FINDING.encode())
         # Each side of a partition may have rejected it.
-        if count > self._rejections[task.title] and self.night.options.agent:
+        if count > len(self._rejections[task.title]) and self.night.options.agent:
             self.night.violate("no fact appears twice in a prompt", task.title)
         if count:
             (program.folder / f"brief-{task.title}").touch()
@@ -75,7 +75,7 @@ class Reviews:
                 night.agent.at_fault.add(key)
         elif title in self.picky and not (folder / f"brief-{title}").exists():
             answer = f"REJECT: {_FINDING}."
-            self._rejections[title] += 1
+            self._rejections[title].add(program.machine.name)
         else:
             answer = "APPROVE: it is brief."
             self.approved.add(commit)
