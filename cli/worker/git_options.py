@@ -15,8 +15,9 @@ def git_settings(options: Mapping[str, Any]) -> GitSettings:
     settings, values = clone_settings(), dict(options)
     branch = values.pop("target")
     del values["keep_awake"]
+    values["services"] = settings.services
     if branch is not None:
-        values["protect"] = settings.protect
+        values |= {"protect": settings.protect, "tests": settings.entries("tests")}
         return GitSettings(**values, branch=branch)
     if "protect" in settings.typed:
         raise UsageError(

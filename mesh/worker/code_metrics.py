@@ -124,12 +124,13 @@ def _measured(top: Path, gate: Mapping[str, Any], files: list[str]) -> Iterator[
 def _run(top: Path, command: str, shell: Shell) -> Iterator[str]:
     """Run a command without a shell; if it fails, yield the end of its output."""
     try:
-        result = shell.run(shlex.split(command), top)
+        result = shell.run(shlex.split(command), top, starts=True)
     except (OSError, ValueError, IndexError) as error:
         yield mask(f"`{command}` cannot be run: {error}")
         return
     if result.has_failed:
-        yield failure(evolve(result, command=command))
+        is_start = result.command == shell.services.start
+        yield failure(result if is_start else evolve(result, command=command))
 
 
 def failure(result: ShellResult) -> str:

@@ -26,7 +26,7 @@ from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, O
 from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
 from mesh.worker.connection import Connection, is_transient
-from mesh.worker.plain import PlainDriver
+from mesh.worker.plain import PlainDriver, Tail
 from mesh.worker.process import SupervisedProcess, os_bytes
 from mesh.worker.protocols import (
     Abort,
@@ -42,6 +42,7 @@ from mesh.worker.protocols import (
     Stream,
     Workspace,
 )
+from mesh.worker.services import Services
 from mesh.worker.steering import TURNS_MAX, Steering
 from mesh.worker.watchdog import Watchdog
 
@@ -59,6 +60,7 @@ _CALL_S_MAX: Final = 5.0
 #: own signal before it believes an exit code.
 _SIGNAL_DELAY_S: Final = 0.02
 _NOTE_CHARACTERS_MAX: Final = 500
+_START_BYTES_MAX: Final = 900
 _REFUSALS_MAX: Final = 3
 _VARIABLE_CHARACTERS_MAX: Final = 4_096
 #: `40%` or `progress: 40 % reading`, at the start of a line.
@@ -294,6 +296,32 @@ class Execution:
             checkpoints.join()
 
     def _run_command(
+        self,
+        command: Command,
+        checkout: Checkout,
+        environment: Mapping[str, str],
+        on_output: Callable[[Stream, str], None],
+    ) -> int:
+        """Run *command* with its services. Raises MachineTrouble if those must start, and fail."""
+        services, errors = checkout.services, Tail(_START_BYTES_MAX)
+        if self.toolkit.is_trusted:
+            # It is unconfined, and starts the services of its gates itself.
+            services = Services()
+        elif self.has_run:
+            services = evolve(services, may_fail=True)
+
+        def noting(stream: Stream, text: str) -> None:
+            errors.add(text if stream == "stderr" else "")
+            on_output(stream, text)
+
+        with services.around(command.argv, environment, self.toolkit.watchdog) as (argv, served):
+            code = self._run_process(evolve(command, argv=tuple(argv)), checkout, served, noting)
+        is_own_end = not (self._attempt.must_terminate or self._was_interrupted)
+        if code and is_own_end and (output := services.failure_in(errors.text())) is not None:
+            raise machine.MachineTrouble(f"the start command exited with {code}: {output.strip()}")
+        return code
+
+    def _run_process(
         self,
         command: Command,
         checkout: Checkout,

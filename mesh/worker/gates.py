@@ -11,7 +11,7 @@ from typing import Any
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.worker.code_metrics import failure, findings, is_measured
 from mesh.worker.git.change import Change
-from mesh.worker.git.preparation import prepare, throwaway
+from mesh.worker.git.preparation import prepare, throwaway, try_start
 from mesh.worker.git.process import Git, is_commit_id
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
@@ -64,7 +64,9 @@ def run_gates(
         setup = settings.setup_in(repository)
         with throwaway(repository, commit) as worktree:
             if (failed := prepare(worktree, shell, setup)) is None:
-                return _findings(worktree.folder, gates, measured, shell)
+                found = _findings(worktree.folder, gates, measured, shell)
+                if not found or (failed := try_start(worktree, shell)) is None:
+                    return found
         _require_working_setup(repository, shell, setup)
         return [f"set-up: {failure(failed)}"]
 
@@ -72,7 +74,7 @@ def run_gates(
 def _require_working_setup(repository: Repository, shell: Shell, setup: str | None) -> None:
     """Raise Unavailable if a worktree cannot be prepared without the delivery either."""
     with throwaway(repository, repository.head()) as worktree:
-        if failed := prepare(worktree, shell, setup):
+        if failed := prepare(worktree, shell, setup) or try_start(worktree, shell):
             raise Unavailable(
                 f"no worktree can be prepared on this machine: {failure(failed)}",
                 hint="correct the set-up command, or install what it needs",

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from mesh.worker.clock import Clock
     from mesh.worker.confinement import Resident
     from mesh.worker.results import Caller
+    from mesh.worker.services import Services
 
 Stream = Literal["stdout", "stderr"]
 
@@ -259,6 +260,10 @@ class Checkout(Protocol):
     @property
     def briefing(self) -> str:
         """Prompt text on the working directory's state, such as merge conflicts; may be empty."""
+
+    @property
+    def services(self) -> Services:
+        """What starts before the task's command."""
 
     def checkpoint(self) -> None:
         """Save the task's work in progress. Called periodically, in a thread of its own."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from attrs import define, field, frozen
+from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.observe.masking import Masker
@@ -18,6 +18,7 @@ from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.plain import Tail
 from mesh.worker.process import REDIRECTING, SupervisedProcess
 from mesh.worker.protocols import Stream
+from mesh.worker.services import Services
 from mesh.worker.watchdog import Watchdog
 
 #: The end of a command's output that is kept.
@@ -55,11 +56,17 @@ class ShellResult:
 
 @define(eq=False)
 class Shell:
-    """Runs commands under a time limit, and ends whatever they leave running."""
+    """
+    Runs commands under a time limit, and ends whatever they leave running.
+
+    *listener* receives the output of every command as it arrives, unmasked.
+    """
 
     timeout_s: float = TIMEOUT_S
     stopping: threading.Event = field(factory=threading.Event)
     clock: Clock = SYSTEM
+    services: Services = field(factory=Services)
+    listener: Callable[[str], object] | None = None
     _watchdog: Watchdog = field(factory=Watchdog)
 
     def run(
@@ -70,6 +77,7 @@ class Shell:
         environment: Mapping[str, str] | None = None,
         further: Mapping[str, str] | None = None,
         echo: Callable[[str], object] | None = None,
+        starts: bool = False,
     ) -> ShellResult:
         """
         Run *command* in *folder*: a string with `sh -c`, a sequence without a shell.
@@ -81,24 +89,42 @@ class Shell:
                 what makes a worktree's commands use its own code.
             further: Variables to add to the default.
             echo: Receives the output as it arrives, unmasked. The command then keeps the terminal.
+            starts: Whether `start` runs first. If that fails, the result is its own.
 
         Raises:
             OSError: The program could not be started.
             Unavailable: The worker was stopped.
         """
-        marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
         if isinstance(command, str):
             argv: Sequence[str] = ("sh", "-c", command)
         else:
             argv, command = command, shlex.join(command)
+        services = self.services if starts else evolve(self.services, start=None)
         if environment is None:
-            environment = {k: v for k, v in os.environ.items() if k not in REDIRECTING}
-            argv, environment = own_code.redirect(argv, {**environment, **(further or {})}, folder)
+            inherited = {k: v for k, v in os.environ.items() if k not in REDIRECTING}
+            with services.around(argv, {**inherited, **(further or {})}, self._watchdog) as served:
+                code, output = self._run(*own_code.redirect(*served, folder), folder, echo)
+        else:
+            code, output = self._run(argv, environment, folder, echo)
+        if self.stopping.is_set():
+            raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
+        if code != 0 and (failure := services.failure_in(output)) is not None:
+            return ShellResult(str(services.start), code, mask(failure))
+        return ShellResult(command, code, mask(output))
+
+    def _run(
+        self,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
+        folder: Path,
+        echo: Callable[[str], object] | None,
+    ) -> tuple[int | None, str]:
+        marker, output = f"shell-{os.getpid()}-{threading.get_ident()}", Tail(OUTPUT_BYTES_MAX)
 
         def on_output(_: Stream, text: str) -> None:
             output.add(text)
-            if echo is not None:
-                echo(text)
+            if show := echo or self.listener:
+                show(text)
 
         self._watchdog.guard(marker)
         with confinement.current().cell(folder) as cell:
@@ -114,9 +140,7 @@ class Shell:
             code = self._wait(process, marker)
             for line in cell.refusals():
                 on_output("stderr", f"mesh: {line}\n")
-        if self.stopping.is_set():
-            raise Unavailable(f"the command `{mask(command)}` was interrupted by a shutdown")
-        return ShellResult(command, code and cell.exit_code(code), mask(output.text()))
+        return code and cell.exit_code(code), output.text()
 
     def _wait(self, process: SupervisedProcess, marker: str) -> int | None:
         deadline_s, has_exited = self.clock.now() + self.timeout_s, False

@@ -9,6 +9,7 @@ from typing import Any
 from attrs import field, frozen
 
 from mesh.worker.protocols import Assignment, Client, Report
+from mesh.worker.services import Services
 
 
 @frozen
@@ -24,6 +25,7 @@ class SharedFolder:
     task_filter: Mapping[str, Any] = field(factory=dict)
     begin_arguments: Mapping[str, Any] = field(factory=dict, init=False)
     briefing: str = ""
+    services: Services = field(factory=Services, kw_only=True)
 
     def prepare(self, assignment: Assignment) -> SharedFolder:  # noqa: ARG002
         return self

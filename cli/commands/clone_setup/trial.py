@@ -144,6 +144,7 @@ class _Run:
             check=text("check"),
             via=text("via"),
             setup=text("setup"),
+            services=self.settings.services,
             check_timeout=int(str(self.settings.value("check-timeout"))),
         )
         shell = resources.enter_context(closing(git.shell(connection.stopping, connection.clock)))

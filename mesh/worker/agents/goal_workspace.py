@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from mesh.core.errors import Unavailable
 from mesh.worker.agents.judging import Judge, judging_prompt
@@ -28,6 +28,7 @@ from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Abort, Assignment, Checkout, Client, Outcome, Report, Workspace
+from mesh.worker.services import Services
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
@@ -66,6 +67,12 @@ class GoalWorkspace:
     def _remote(self) -> Remote | None:
         return self.others.remote if isinstance(self.others, GitWorkspace) else None
 
+    @property
+    def _services(self) -> Services:
+        if not isinstance(self.others, GitWorkspace):
+            return Services()
+        return evolve(self.others.shell.services, may_fail=True)
+
     def tidy(self, client: Client) -> None:
         self.others.tidy(client)
         remove_checkouts(self.folder)
@@ -101,7 +108,9 @@ class GoalWorkspace:
                 notes = [folder_notes(commit, self.folder), *self._combine(worktree, missing)]
                 notes += self._set_up(worktree)
                 judge = Judge(job(*notes), judging, commit)
-                return ReadingCheckout(worktree.folder, judge, purpose, resources.pop_all())
+                return ReadingCheckout(
+                    worktree.folder, judge, purpose, resources.pop_all(), services=self._services
+                )
         except Unavailable as error:
             report = Report(Outcome.DEFERRED, error.message, retry_after_s=0, skip_s=_SKIP_S)
             raise Abort(report) from error

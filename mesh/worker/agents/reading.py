@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import field, frozen
+from attrs import evolve, field, frozen
 
 from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
@@ -19,6 +19,7 @@ from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
 from mesh.worker.protocols import Report
+from mesh.worker.services import Services
 from mesh.worker.shell import mask
 
 _OUTPUT_CHARACTERS_MAX: Final = 500
@@ -38,6 +39,7 @@ class ReadingCheckout:
     resources: ExitStack
     environment: Mapping[str, str] = field(factory=dict)
     briefing: str = ""
+    services: Services = field(factory=Services, kw_only=True)
 
     @classmethod
     def open(
@@ -79,7 +81,9 @@ class ReadingCheckout:
             if failed is not None:
                 step, output = mask(failed.command), failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()
                 note = f"It is not fully set up, because `{step}` {failed.ending}: {output}"
-            return cls(worktree.folder, job(note), purpose, resources.pop_all())
+            services = evolve(settings.services, may_fail=True)
+            note = f"{note} {mask(services.briefing)}".strip()
+            return cls(worktree.folder, job(note), purpose, resources.pop_all(), services=services)
 
     def checkpoint(self) -> None:
         pass

@@ -22,6 +22,7 @@ from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
+from mesh.worker.services import Services
 
 #: `WORKED/TASK` is the commit that this clone last recorded on a task, or else started it from.
 WORKED: Final = "refs/mesh/worked"
@@ -57,6 +58,7 @@ class GitCheckout:
     conflicts: list[str]
     check: Callable[[Change, Report], Report] = lambda _, report: report
     resources: ExitStack = field(factory=ExitStack)
+    services: Services = field(factory=Services, kw_only=True)
     _mutex: threading.Lock = field(init=False)
     _is_finished: bool = False
     _checkpoints: Checkpoints = field(factory=Checkpoints)

@@ -31,6 +31,12 @@ def prepare(worktree: Worktree, shell: Shell, setup: str | None) -> ShellResult 
     return None
 
 
+def try_start(worktree: Worktree, shell: Shell) -> ShellResult | None:
+    """Start the services of a prepared worktree and end them; return the failure, if any."""
+    run = shell.run("true", worktree.folder, starts=True) if shell.services.start else None
+    return run if run and run.has_failed else None
+
+
 @contextmanager
 def temporary_folder(prefix: str, key: str = "") -> Iterator[Path]:
     """Yield a new private folder. With a *key*, its path is the same each time, unless taken."""

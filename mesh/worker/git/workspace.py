@@ -17,7 +17,7 @@ from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files, revert, trailers
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import WORKED, GitCheckout
-from mesh.worker.git.preparation import prepare
+from mesh.worker.git.preparation import prepare, try_start
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository, SigningFailed
@@ -149,6 +149,8 @@ class GitWorkspace:
             moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
             is_bare = start.earlier is None and change.commit == start.commit
             failure = self._set_up(branch, may_fail=bool(unresolved or moved), is_bare=is_bare)
+            if not is_bare or _is_repair(task):
+                failure = failure or self._start_failure(worktree)
             modified = [] if is_reused else completeness.modified_submodules(worktree)
             if modified and branch.opening is not None:
                 branch.mark(evolve(branch.opening, modified=modified))
@@ -167,9 +169,17 @@ class GitWorkspace:
         notes = (_briefing(start, unresolved, failure), rivals, *self._commands())
         briefing = "\n".join(filter(None, (revert.briefing(starting_point), *notes)))
         check = partial(self._check_early, assignment, starting_point)
-        return GitCheckout(
+        checkout = GitCheckout(
             assignment, branch, change, self.identity, self.remote, briefing, unresolved, check
         )
+        checkout.services = evolve(self.shell.services, may_fail=failure is not None)
+        return checkout
+
+    def _start_failure(self, worktree: Worktree) -> str | None:
+        """Try `start` on work that may break it, so that the agent's prompt has the output."""
+        if (failed := try_start(worktree, self.shell)) is None:
+            return None
+        return f"the start command {failed.ending}: {last_lines(failed.output, 900)}"
 
     def _check_early(
         self, assignment: Assignment, start: StartingPoint, change: Change, report: Report
@@ -182,6 +192,7 @@ class GitWorkspace:
     def _commands(self) -> Iterator[str]:
         if self.setup:
             yield f"This folder was set up with `{mask(self.setup)}`."
+        yield mask(self.shell.services.briefing)
         if self.check and self.remote:
             yield (
                 f"The work lands only if `{mask(self.check)}` passes on its merge with "
@@ -214,6 +225,10 @@ class GitWorkspace:
         if not may_fail:
             raise GitError(failure)
         return mask(failure)
+
+
+def _is_repair(task: Mapping[str, Any]) -> bool:
+    return bool(task["fields"].get("repairs"))
 
 
 def _briefing(start: Start, unresolved: list[str], failure: str | None) -> str:

@@ -93,7 +93,9 @@ class Merger:
         assert self.check is not None
         if (run := self._prepare(commit)) is None:
             with own_code.watched(self.check, self.worktree.repository.top) as variables:
-                run = self.shell.run(self.check, self.worktree.folder, further=variables)
+                run = self.shell.run(
+                    self.check, self.worktree.folder, further=variables, starts=True
+                )
         if run.has_failed:
             if not (self.worktree.folder / ".git").exists():
                 raise LanderFailed(

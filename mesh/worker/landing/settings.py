@@ -24,6 +24,7 @@ from mesh.worker.landing.merge import Merger, check_worktree
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.landing.target import TargetBranch
 from mesh.worker.protocols import Workspace
+from mesh.worker.services import Services
 from mesh.worker.shell import TIMEOUT_S, Shell
 from mesh.worker.workspaces import SharedFolder
 
@@ -62,6 +63,8 @@ class GitSettings:
     stack: bool = False
     repair: bool = True
     protect: tuple[str, ...] = field(default=(), converter=parse_protected)
+    tests: tuple[str, ...] = field(default=(), converter=parse_protected)
+    services: Services = field(factory=Services)
 
     def __attrs_post_init__(self) -> None:
         if self.branch is None and (self.check is not None or self.via is not None):
@@ -95,16 +98,21 @@ class GitSettings:
     @classmethod
     def of(cls, repository: Repository | None) -> GitSettings:
         """Return the settings of a command that has no options for them, such as a gate's."""
-        values = repository.setting("mesh.checkTimeout") if repository else []
+        if repository is None:
+            return cls()
+        values = repository.setting("mesh.checkTimeout")
         if values and not (values[-1].isdecimal() and int(values[-1])):
             raise UsageError(
                 f"mesh.checkTimeout is {values[-1]!r:.40}, which is not a number of seconds",
                 hint="correct it: git config mesh.checkTimeout SECONDS",
             )
-        return cls(check_timeout=int(values[-1])) if values else cls()
+        start = next(reversed(repository.setting("mesh.start")), None) or None
+        variables = tuple(dict.fromkeys(filter(None, repository.setting("mesh.env"))))
+        timeout_s = int(values[-1]) if values else TIMEOUT_S
+        return cls(check_timeout=timeout_s, services=Services(start, variables))
 
     def shell(self, stopping: threading.Event | None = None, clock: Clock = SYSTEM) -> Shell:
-        return Shell(self.check_timeout, stopping or clock.event(), clock)
+        return Shell(self.check_timeout, stopping or clock.event(), clock, self.services)
 
     def setup_in(self, repository: Repository) -> str | None:
         return self.setup or next(reversed(repository.setting("mesh.setup")), None)
@@ -129,7 +137,9 @@ class GitSettings:
         open_merger = mergers(repository, shell, check, setup)
         # In a shallow clone, a lander could miss that a task has already landed.
         selection |= {"branch": branch, "via": via, "repository": repository.full_identity()}
-        target = TargetBranch(remote, selection, self.squash, self.repair, protect=self.protect)
+        target = TargetBranch(
+            remote, selection, self.squash, self.repair, protect=self.protect, tests=self.tests
+        )
         return Lander(target, shell, open_merger, check, self.check_jobs, setup=setup)
 
     def workspace(

@@ -48,6 +48,7 @@ class TargetBranch:
         selection: The arguments of `landing_queue`.
         repairs: Whether a failing target gets a repair task.
         protect: The patterns of the files whose changes wait for a person.
+        tests: The patterns of the test files.
         on_fetched: Gets each tip that a turn fetches. It ends the turn by raising Conflict.
         lock: Guards *schedule*.
     """
@@ -57,6 +58,7 @@ class TargetBranch:
     squash: bool = False
     repairs: bool = True
     protect: tuple[str, ...] = field(default=(), kw_only=True)
+    tests: tuple[str, ...] = field(default=(), kw_only=True)
     on_fetched: Callable[[Client, str], None] = field(default=lambda *_: None, kw_only=True)
     schedule: Schedule = field(factory=Schedule)
     lock: threading.Lock = field(factory=threading.Lock)

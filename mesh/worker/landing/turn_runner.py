@@ -340,7 +340,8 @@ class TurnRunner:
     def _push(self, *, is_flaky: bool) -> steps.Event | Ending:
         merger, delivery, remote = self.judge.merger, self.delivery, self._remote
         assert self._vetted is not None
-        commands = filter(None, (merger.check, merger.setup) if merger.check else ())
+        start = merger.shell.services.start
+        commands = filter(None, (merger.check, merger.setup, start) if merger.check else ())
         flagged = check_files(remote.repository, self._tip, self._vetted.files, commands)
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")

@@ -12,10 +12,12 @@ from attrs import field, frozen
 
 from mesh.core.errors import LocalError, UsageError
 from mesh.worker.git.process import Git
+from mesh.worker.project import validation
 from mesh.worker.project.acceptance import Accepted
 from mesh.worker.project.file import PATH, Values
 from mesh.worker.project.setting import Kind, Value, as_git
 from mesh.worker.project.table import SETTINGS
+from mesh.worker.services import Services
 
 
 class Source(Enum):
@@ -106,6 +108,13 @@ class CloneSettings:
         """The protected patterns. In a clone that is set up, the project file is among them."""
         own = () if self.project is None else (PATH,)
         return tuple(dict.fromkeys((*self.entries("protect"), *own)))
+
+    @property
+    def services(self) -> Services:
+        """Raises UsageError for a variable in git that the file could not have either."""
+        for entry in self.entries("env"):
+            validation.assignment(entry)
+        return Services(self.text("start"), self.entries("env"))
 
     @property
     def agent_words(self) -> tuple[str, ...]:

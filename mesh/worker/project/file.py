@@ -2,7 +2,7 @@
 Reading and writing the project file.
 
 Its values are flat, by the names of the table: `hosts` under `[sandbox]` is `sandbox.hosts`, and
-that section itself is `sandbox = True`.
+that section itself is `sandbox = True`. The section `[env]` is one list of NAME=VALUE.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Any, Final, TypeAlias
 from attrs import frozen
 
 from mesh.core.errors import UsageError
-from mesh.worker.project.setting import Change, Kind, Setting, Value
+from mesh.worker.project.setting import Change, Kind, Setting, Value, as_git
 from mesh.worker.project.table import SETTINGS
 
 PATH: Final = ".mesh/project.toml"
@@ -34,6 +34,7 @@ Values: TypeAlias = Mapping[str, Value]
 _Key: TypeAlias = tuple[str, ...]
 _KEYS: Final = {tuple(name.split(".")): setting for name, setting in SETTINGS.items()}
 _SECTIONS: Final = {key[:length] for key in _KEYS for length in range(1, len(key))}
+_ENV: Final = ("env",)
 _NEVER: Final = {key for key, setting in _KEYS.items() if setting.change is Change.NEVER}
 _TYPES: Final = {
     Kind.FLAG: (bool,),
@@ -69,14 +70,18 @@ def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     values: dict[str, Value] = {}
     unknown: list[InvalidFile] = []
     for key, raw in _entries(_load(text, origin)):
-        if key not in _KEYS and key not in _SECTIONS:
+        is_variable = key[:-1] == _ENV
+        if key not in _KEYS and key not in _SECTIONS and not is_variable:
             if len(unknown) < _UNKNOWN_MAX:
                 place = f"{origin}, line {_line(text, key)}"
                 message = f"{place}: {'.'.join(key)!r:.60} is not a setting"
                 unknown.append(InvalidFile(message, hint=_nearest(key)))
             continue
         try:
-            values[".".join(key)] = _value(key, raw)
+            if is_variable:
+                values["env"] = (*as_git(values.get("env", ())), _variable(key[-1], raw))
+            else:
+                values[".".join(key)] = _value(key, raw)
         except UsageError as error:
             raise InvalidFile(
                 f"{origin}, line {_line(text, key)}: {'.'.join(key)}: {error.message}",
@@ -91,7 +96,10 @@ def render(values: Values) -> str:
     sections: dict[str, list[str]] = {"": []}
     for name in sorted(filter(values.__contains__, SETTINGS), key=lambda n: n.startswith("models")):
         section, _, key = name.rpartition(".")
-        if name != "sandbox":
+        if name == "env":
+            pairs = (entry.partition("=") for entry in as_git(values[name]))
+            sections[name] = [f"{variable} = {literal(text)}\n" for variable, _, text in pairs]
+        elif name != "sandbox":
             sections.setdefault(section, []).append(f"{key} = {literal(values[name])}\n")
         elif values[name]:
             sections[name] = []
@@ -138,15 +146,28 @@ def _load(text: str, origin: str) -> dict[str, Any]:
 def _entries(table: Mapping[str, Any], section: _Key = ()) -> Iterator[tuple[_Key, Any]]:
     for word, raw in table.items():
         key = (*section, word)
-        if key in _SECTIONS and isinstance(raw, dict):
-            if key in _KEYS:
+        if key in {*_SECTIONS, _ENV} and isinstance(raw, dict):
+            if key in _KEYS and key != _ENV:
                 yield key, True
             yield from _entries(raw, key)
         else:
             yield key, raw
 
 
+def _variable(name: str, raw: object) -> str:
+    if name in SETTINGS:
+        raise UsageError("it is a setting, not a variable", hint="move it above the first section")
+    if not isinstance(raw, str | int) or "=" in name:
+        raise UsageError(f"it must be {Kind.TEXT.value}", hint='write it as NAME = "VALUE"')
+    return _text(SETTINGS["env"], f"{name}={as_git(raw)[0]}")
+
+
 def _value(key: _Key, raw: object) -> Value:
+    if key == _ENV:
+        raise UsageError(
+            "it must be a section",
+            hint='write NAME = "VALUE" under [env]; or did you mean env, under [sandbox]?',
+        )
     if (setting := _KEYS.get(key)) is None:
         raise UsageError("it must be a section", hint=f"write [{'.'.join(key)}] above its keys")
     if key in _NEVER or (setting.name == "sandbox" and raw is False):

@@ -26,6 +26,7 @@ from mesh.worker.queue.schedule import Schedule
 def follow_in_workspace(follower: Follower, workspace: GitWorkspace) -> None:
     def apply(settings: CloneSettings) -> None:
         workspace.setup = settings.text("setup")
+        workspace.shell.services = settings.services
         workspace.shell.timeout_s = settings.number("check-timeout")
         if workspace.remote is not None:
             workspace.check = settings.text("check")
@@ -63,12 +64,12 @@ class _Following:
         settings, lander = self.follower.settings, self.job.lander
         if settings is self.applied:
             return False
-        self.applied = settings
+        has_same_services, self.applied = settings.services == self.applied.services, settings
         commands = settings.text("check"), settings.text("setup")
         # What passed or failed under other commands shows nothing.
-        schedule = (
-            lander.target.schedule if commands == (lander.check, lander.setup) else Schedule()
-        )
+        is_same = has_same_services and commands == (lander.check, lander.setup)
+        schedule = lander.target.schedule if is_same else Schedule()
+        lander.shell.services = settings.services
         lander.check, lander.setup = commands
         lander.open_merger = mergers(lander.repository, lander.shell, *commands)
         lander.shell.timeout_s = settings.number("check-timeout")
@@ -78,6 +79,7 @@ class _Following:
             lander.target,
             squash=bool(settings.value("squash")),
             protect=parse_protected(settings.protect),
+            tests=parse_protected(settings.entries("tests")),
             schedule=schedule,
         )
         lander.look_at_target_again()

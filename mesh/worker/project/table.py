@@ -82,6 +82,18 @@ _LANDING: Final = (
         metavar="COMMAND",
     ),
     Setting(
+        "start", Kind.TEXT, Change.FOLLOW, Group.LANDING,
+        "Run this shell command before each agent, check and gate, to start services that end with "
+        "that run.",
+        option=False, metavar="COMMAND",
+    ),
+    Setting(
+        "env", Kind.SET, Change.ACCEPT, Group.LANDING,
+        "Set these variables in each run: the section `[env]`, or NAME=VALUE in git. `$MESH_PORT` "
+        "is the first of the run's ten ports.",
+        option=False, validate=validation.assignment,
+    ),
+    Setting(
         "check", Kind.TEXT, Change.FOLLOW, Group.LANDING,
         "Push a merge only if this shell command succeeds on it.",
         metavar="COMMAND",
@@ -110,6 +122,11 @@ _LANDING: Final = (
         "protect", Kind.SET, Change.FOLLOW_MORE, Group.LANDING,
         "Land a change to these files only after a person approves it.",
         metavar="PATTERN", validate=lambda pattern: parse_protected([pattern]),
+    ),
+    Setting(
+        "tests", Kind.SET, Change.FOLLOW_MORE, Group.LANDING,
+        "Check a change that edits or removes these files with their earlier versions too.",
+        option=False, validate=lambda pattern: parse_protected([pattern]),
     ),
     Setting(
         "repair", Kind.FLAG, Change.ACCEPT, Group.LANDING,

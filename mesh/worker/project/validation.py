@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from difflib import get_close_matches
+from fnmatch import fnmatchcase
 from pathlib import PurePosixPath
 from typing import Final
 
@@ -14,6 +15,13 @@ _NO_NAME: Final = re.compile(
     r"^([-+/.]|refs/|HEAD$|@$)|[\s~^:?*\[\\]|\.\.|//|/\.|@\{|\.lock(/|$)|[/.]$"
 )
 _LABEL_BYTES_MAX: Final = 200
+#: Besides those of the logins: what chooses an agent's program, settings or connection.
+_RESERVED: Final = (
+    *("MESH_*", "PATH", "HOME", "PWD", "SHELL", "TMPDIR", "XDG_*", "GIT_*", "BASH_ENV", "ZDOTDIR"),
+    *("LD_*", "DYLD_*", "NODE_OPTIONS", "BUN_OPTIONS", "NODE_TLS_*", "CLAUDE*", "CODEX_*"),
+    *("*HTTP_PROXY", "*HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "NODE_USE_ENV_PROXY"),
+    *("JAVA_TOOL_OPTIONS", "CODE_ASSIST_*", "GOOGLE_VERTEX_*"),
+)
 
 
 def git_name(text: str) -> None:
@@ -60,3 +68,21 @@ def variable(text: str) -> None:
     from mesh.worker.sandbox.policy import require_variable  # noqa: PLC0415 - as above
 
     require_variable(text, "it")
+
+
+def assignment(text: str) -> None:
+    from mesh.worker.agents.driver import PROFILES  # noqa: PLC0415 - as above
+    from mesh.worker.sandbox.toolchains import CERTIFICATES  # noqa: PLC0415 - as above
+
+    name, has_value, _ = text.partition("=")
+    if not (has_value and re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name)):
+        raise UsageError(
+            f"{name!r:.60} is not a variable with a value",
+            hint='write NAME = "VALUE" under [env], or: git config --add mesh.env NAME=VALUE',
+        )
+    logins = (pattern for profile in PROFILES.values() for pattern in profile.login.variables)
+    if any(fnmatchcase(name.upper(), pattern) for pattern in (*_RESERVED, *CERTIFICATES, *logins)):
+        raise UsageError(
+            f"{name:.60} would also change the agent or its connection",
+            hint=f'set it for one command instead: check = "{name:.60}=VALUE COMMAND"',
+        )

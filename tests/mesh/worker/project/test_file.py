@@ -66,6 +66,14 @@ def test_a_file_reads_alike_however_an_editor_has_saved_it(encoding, newline):
         ('target = "--upload-pack=x"', 1, "main"),
         ('copy = ["../.ssh/id"]', 1, "relative"),
         ('protect = ["/ci"]', 1, "relative"),
+        ('tests = ["../tests"]', 1, "relative"),
+        ('env = ["A=1"]', 1, "under [env]"),
+        ('[env]\nA = "1"\ncheck = "true"', 3, "above the first section"),
+        ('[env]\n"A B" = "1"', 2, "NAME"),
+        ('[env]\nA = ["1"]', 2, "NAME"),
+        ('[env]\nA = 1\nANTHROPIC_BASE_URL = "x"', 3, "one command"),
+        ('[env]\nhttps_proxy = "x"', 2, "one command"),
+        ('[env]\nMESH_HOME = "x"', 2, "one command"),
         ('stall = "soon"', 1, "30m"),
         ('check = "a\\u001b[2Kb"', 1, "U+001B"),
         ('setup = "npm\xa0ci"', 1, "U+00A0"),
@@ -110,7 +118,10 @@ def drawn(random):
     for name, setting in SETTINGS.items():
         if setting.change is Change.NEVER or random.random() < 0.7:
             continue
-        if setting.is_list:
+        if name == "env":
+            count = random.randint(1, 3)
+            values[name] = tuple(f"A{n}={text(SETTINGS['start'])}" for n in range(count))
+        elif setting.is_list:
             values[name] = tuple(text(setting) for _ in range(random.randrange(3)))
         elif setting.kind is Kind.FLAG:
             values[name] = name == "sandbox" or random.random() < 0.5

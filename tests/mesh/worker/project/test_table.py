@@ -38,7 +38,7 @@ def test_the_file_has_only_the_power_that_the_manual_gives_it():
         return {row.name for row in ROWS if row.change in changes}
 
     limits = {"check-timeout", "stall"}
-    assert named(Change.FOLLOW) == {"setup", "check", "keep", "squash", "stack", *limits}
-    assert named(Change.FOLLOW_MORE) == {"protect"}
+    assert named(Change.FOLLOW) == {"setup", "start", "check", "keep", "squash", "stack", *limits}
+    assert named(Change.FOLLOW_MORE) == {"protect", "tests"}
     assert named(Change.ASK) == {"copy", "sandbox.env", "sandbox.read", "sandbox.write"}
     assert named(Change.NEVER) >= {"wrap", "forge-url", "trust", "agent", "agent-command"}
