@@ -47,6 +47,10 @@ class SessionRecord:
         attempt: The last attempt at the task that ran in it; None for a review.
         counted: The usage that earlier runs have recorded, as the worker's meter stores it.
         transcripts: The files that an unconfined agent has written for it in its own folder.
+        prompt: The last prompt that the session is sure to have.
+        model: The model that was last named for it.
+        default_model: The one that the agent has chosen when none was named.
+        refused: The runs in a row that its provider has refused for no known reason.
     """
 
     agent: str = field(validator=_TEXT)
@@ -62,6 +66,10 @@ class SessionRecord:
     attempt: int | None = None
     counted: object = None
     transcripts: list[str] = field(factory=list, validator=_TEXTS)
+    prompt: str | None = field(default=None, validator=optional(_TEXT))
+    model: str | None = field(default=None, validator=optional(_TEXT))
+    default_model: str | None = field(default=None, validator=optional(_TEXT))
+    refused: int = field(default=0, validator=instance_of(int))
 
     @classmethod
     def read(cls, place: Path) -> SessionRecord | None:

@@ -108,6 +108,7 @@ class Attempt:
             self.must_terminate
             or self._was_signalled
             or report.fault in {Fault.QUOTA, Fault.CAPACITY, Fault.NETWORK}
+            or (report.is_agents_fault and report.fault in {None, Fault.PROVIDER})
         )
 
     def handle(self, event: Event, now_s: float) -> None:

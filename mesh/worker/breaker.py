@@ -107,7 +107,8 @@ class Breaker:
         ):
             return report
         self._open(report, now_s, backs_off=is_closed or is_probe)
-        is_excused = report.fault is not None or releases < FREE_RELEASES_MAX
+        # An agent's run finds out by itself when a refusal is the task's.
+        is_excused = report.fault or report.is_agents_fault or releases < FREE_RELEASES_MAX
         if (
             report.fault is not None
             and report.fault.is_often_brief

@@ -54,6 +54,10 @@ class Cell:
         """Return a line for each host that was refused so far, oldest first."""
         return []
 
+    def outage(self) -> str | None:
+        """Return why a coding agent could reach none of the hosts that it has tried, if so."""
+        return None
+
     def has_new_login(self) -> bool:
         """Whether the user's login has been renewed since this cell got its first copy."""
         return False

@@ -175,12 +175,17 @@ class Execution:
         return evolve(report, text=mask(report.text), message=message)
 
     def _with_refusals(self, report: Report) -> Report:
-        """Add the hosts that the sandbox has refused last to a failure, or excuse a stale login."""
+        """Add the hosts that the sandbox has refused last to a failure, or excuse the failure."""
         if report.outcome not in {Outcome.TASK_FAILED, Outcome.WORKER_FAILED}:
             return report
         if report.fault is Fault.LOGIN and self._cell.has_new_login():
             text = "its login was renewed while it ran"
             return evolve(report, outcome=Outcome.INTERRUPTED, text=text, fault=None)
+        has_verdict = report.message is not None or self._attempt.claim is not ClaimState.HELD
+        is_unexplained = report.fault in {None, Fault.PROVIDER} and not has_verdict
+        if is_unexplained and (outage := self._cell.outage()):
+            report = evolve(report, text=f"{report.text.rstrip()}\n{outage}", is_agents_fault=True)
+            report = evolve(report, outcome=Outcome.WORKER_FAILED, fault=Fault.NETWORK)
         lines = [line for line in self._cell.refusals()[-_REFUSALS_MAX:] if line not in report.text]
         # On the line of the cause, since summaries show only the last one.
         return evolve(report, text="; ".join((report.text.rstrip(), *lines))) if lines else report
@@ -222,7 +227,7 @@ class Execution:
             return
         command, assignment = run.command, self.assignment
         environment = self._environment(command, checkout)
-        self._masker = Masker(environment)
+        self._masker = Masker({**os.environ, **environment})
         self._attempt.stall_s = command.stall_s
         self._handle(Output())
         streams = {name: MaskedStream(self._masker) for name in ("stdout", "stderr")}

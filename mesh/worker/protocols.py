@@ -70,6 +70,8 @@ class Fault(Enum):
     MODEL = auto()
     #: The agent cannot connect to its provider.
     NETWORK = auto()
+    #: The provider refuses even a minimal request, for a reason that is none of these.
+    PROVIDER = auto()
     #: The machine could not start the command, or not keep its work.
     MACHINE = auto()
 

@@ -64,6 +64,7 @@ _REMEDIES: Final = {
     Fault.CAPACITY: "start the worker again later, or with another --model",
     Fault.MODEL: "name a model that the agent's provider offers: --model NAME",
     Fault.NETWORK: "check that the agent can reach its provider, then start the worker again",
+    Fault.PROVIDER: "check the agent's account and its provider, then start the worker again",
     Fault.MACHINE: "correct this on the worker's machine, then start the worker again",
 }
 

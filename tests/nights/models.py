@@ -23,6 +23,7 @@ class _Session:
     owner: tuple
     prompts: bytes = b""
     tokens: int = 0
+    model: str | None = None
 
 
 class Models:
@@ -53,6 +54,7 @@ class Models:
         self._shown = {}
         #: The session of each attempt whose latest turn has ended with an answer.
         self._answered = {}
+        self._last_model = {}
 
     def with_options(self, arguments):
         options = ["--model", self.ladder[0]] if self.ladder else []
@@ -75,6 +77,10 @@ class Models:
         self._answered = {
             key: it for key, it in self._answered.items() if key[:2] != _attempt(program)[:2]
         }
+        # These agents do not say which model is their default, so no session can return to it.
+        if model is None and self._last_model.get(place := (program.machine.name, task, agent)):
+            self._resumable.pop(place, None)
+        self._last_model[program.machine.name, task, agent] = model
         if agent == "claude" or model == "spare":
             self._judge_fallback(program)
         else:
@@ -163,6 +169,9 @@ class Models:
         owner = name, task, program.folder
         key = argv[-2] if "resume" in argv else argv[-1] if "--resume" in argv else None
         due = self._resumable.pop((name, task, agent), None)
+        model = _choice(program)[1]
+        if key is not None and model is None and self._sessions[key].model:
+            night.violate("a resumed session runs on the chosen model", task)
         if due not in (None, key) and task in night.tasks:
             night.violate("a later run on the same machine resumes its session", task)
         if key is None:
@@ -179,7 +188,7 @@ class Models:
         # A whole prompt replaces the earlier ones. Anything less adds to them.
         if b"## How to finish" not in program.stdin:
             program.stdin = session.prompts + program.stdin
-        session.prompts = program.stdin
+        session.prompts, session.model = program.stdin, model
         program.print({"type": "thread.started", "thread_id": key, "session_id": key})
         return True
 

@@ -48,6 +48,9 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
                 transcript.is_fatal = True
         case {"type": "rate_limit_event", "rate_limit_info": {"status": status} as limit}:
             transcript.reset_at_s = number(limit, "resetsAt") if status == "rejected" else None
+            transcript.is_overage |= event["rate_limit_info"].get("isUsingOverage") is True
+        case {"type": "system", "subtype": "compact_boundary"}:
+            transcript.is_compacted = True
         case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
             # These counts matter only if the run is cut short. Each content block repeats them.
             if message != transcript.counted:
@@ -83,7 +86,10 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
     # `subtype` is "success" for API errors too.
     if result.get("is_error"):
         message = text or result.get("errors") or result.get("subtype") or "unknown error"
-        transcript.error = AgentError(str(message), count(result, "api_error_status") or None)
+        status, ending = count(result, "api_error_status") or None, result.get("terminal_reason")
+        transcript.error = AgentError(str(message), status, is_of_request=ending == "api_error")
+        # Its own limits, such as `--max-budget-usd`, may end a turn that has counted no tokens.
+        transcript.has_responded |= str(result.get("subtype")).startswith("error_max_")
     else:
         transcript.set_answer(text if isinstance(text, str) else "")
         transcript.has_ended, transcript.error = True, None

@@ -40,6 +40,8 @@ def _argv(launch: Launch) -> list[str]:
         *_sandbox(launch),
         *launch.default("--skip-git-repo-check"),
         *("--config", f"mcp_servers.mesh={{{table}}}"),
+        # It would reach the account's mail and drives through the model's host.
+        *(("--config", "features.apps=false") if launch.is_confined else ()),
         *launch.model_option,
     ]
 
@@ -92,7 +94,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.totals = Counts(max(0, fresh), cached, output)
             transcript.has_ended = True
         case {"type": "turn.failed", "error": {"message": str(message)}}:
-            transcript.error = AgentError(message)
+            transcript.error = AgentError(message, is_of_request=True)
             transcript.reset_at_s = reset_time(message, datetime.now().astimezone())
 
 

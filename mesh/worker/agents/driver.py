@@ -85,7 +85,9 @@ class AgentDriver:
             choice = self._outages.choose(client.session, among, client.clock.wall())
         profile, folder = AGENTS[choice.agent], checkout.folder
         session = (
-            self.sessions.open(assignment, purpose, profile, folder) if self.sessions else None
+            self.sessions.open(assignment, purpose, profile, folder, choice.model)
+            if self.sessions
+            else None
         )
         command = Command(
             self.argv(folder, choice),

@@ -64,7 +64,7 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
         case {"status": "success"}:
             transcript.has_ended = True
         case {"error": {"message": str(message)}}:
-            transcript.error = AgentError(message)
+            transcript.error = AgentError(message, is_of_request=message.startswith("[API Error"))
 
 
 def _lack(login: Login, passed: Mapping[str, str]) -> str | None:

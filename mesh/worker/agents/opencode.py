@@ -59,7 +59,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "error", "error": dict(error)}:
             data = error["data"] if isinstance(error.get("data"), dict) else {}
             message = f"{error.get('name', 'error')}: {data.get('message', '')}"
-            transcript.error = AgentError(message, count(data, "statusCode") or None)
+            status, name = count(data, "statusCode") or None, error.get("name")
+            transcript.error = AgentError(message, status, is_of_request=name == "APIError")
 
 
 def _read_log(transcript: Transcript, line: str) -> None:

@@ -12,6 +12,7 @@ from attrs import define, evolve, field
 
 from mesh.worker.agents.jobs import Incomplete, Job, Work
 from mesh.worker.agents.metering import NOTHING, Counts, Meter
+from mesh.worker.agents.resuming import resuming
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
 from mesh.worker.agents.verdict import without_empty_heading
@@ -30,13 +31,9 @@ _LABEL_CHARACTERS_MAX: Final = 64
 _UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTALL | re.MULTILINE)
 _SENTENCE_END: Final = re.compile(r"[.!?。)\]`*\"]$")
 _REPEAT: Final = "## Your last message\n\nYou have already run once, and wrote:\n\n{answer}\n"
-#: The whole prompt follows it, since the agent may have compacted the earlier one.
-_RESUMING: Final = """\
-This conversation continues in a new attempt. What follows replaces your earlier instructions, and \
-its work log tells what has happened since. Others may have changed the files, and those that git \
-ignores may be gone, so look before you rely on them.
-
-"""
+#: After this many runs in a row that were refused for no known reason, a probe decides the blame.
+REFUSED_RUNS_MAX: Final = 3
+PROBE: Final = "This is a test of your login. Use no tool, and reply with exactly: DONE: ready"
 #: A session survives these. After any other error before a response, it may be the cause.
 _PASSING: Final = (Fault.QUOTA, Fault.LOGIN, Fault.CAPACITY, Fault.NETWORK)
 
@@ -98,11 +95,16 @@ class AgentRun:
     _told: list[str] = field(factory=list, init=False)
     #: Whether this turn continues a session, and can start a new one if that is lost.
     _may_start_again: bool = field(default=False, init=False)
+    #: The session of the last run, until this one leaves it.
+    _resumed: str | None = field(default=None, init=False)
+    #: The transcript of the refused turn, while a probe asks whether the model answers at all.
+    _probed: Transcript | None = field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
         self._started_s, self._argv, self._prompt = self.clock(), self.command.argv, self.job.prompt
         if self.session is not None and (last := self.session.record).id is not None:
-            self.command = self._turn(_RESUMING + self.job.prompt, last.id)
+            self._resumed, task = last.id, self.session.place.parent.name
+            self.command = self._turn(resuming(self.job.prompt, last.prompt, task), last.id)
             self._meter, self._may_start_again = Meter.restore(last.counted), True
 
     def feed(self, stream: Stream, text: str) -> None:
@@ -124,8 +126,8 @@ class AgentRun:
         ):
             error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
             # Only outages and rate limits are retried.
-            is_known = error.fault is not None or error.is_outage
-            raise Abort(self._error_report(error if is_known else evolve(error, status=429)))
+            guess = evolve(error, status=503 if error.is_outage else 429)
+            raise Abort(self._error_report(error if error.fault else guess))
 
     def _read(self, stream: Stream, text: str) -> None:
         transcript, read_event = self.transcript, self.profile.read_event
@@ -151,6 +153,9 @@ class AgentRun:
         self._flush()
         self._told.append(text)
         self._first, session = None, self.transcript.session
+        if self._probed is not None:
+            command, self._probed = self._turn(self._whole_prompt()), None
+            return command
         if self.profile.resume is None or session is None:
             return self._turn(self._whole_prompt(self.transcript.answer))
         # A turn that was ended before any response may have left no trace in the session.
@@ -159,13 +164,16 @@ class AgentRun:
         return command
 
     def follow_up(self, exit_code: int) -> Command | None:
-        """Return the command that replaces a lost session, or asks once for what is missing."""
-        if self._first is not None:
+        """Return the command that replaces a lost session, probes, or asks for what is missing."""
+        if self._probed is not None:
             return None
         first, reading = self.transcript, self._conclude(exit_code)
         if self._may_start_again and self._has_lost_session(exit_code):
             return self._turn(self._whole_prompt())
-        if not isinstance(reading, Incomplete) or reading.reminder is None:
+        if self._count_refusals() >= REFUSED_RUNS_MAX:
+            command, self._probed = self._turn(PROBE), first
+            return command
+        if self._first or not isinstance(reading, Incomplete) or reading.reminder is None:
             return None
         if self.profile.resume is None:
             command = self._turn(f"{self._whole_prompt(first.answer)}\n{reading.reminder}\n")
@@ -175,6 +183,21 @@ class AgentRun:
             command = self._turn(reading.reminder, first.session)
         self._first = first
         return command
+
+    def _count_refusals(self) -> int:
+        """Return how many runs in a row were refused for no known reason, if this one was."""
+        error = self.transcript.error
+        if self.session and error and error.is_refusal(has_begun=self.transcript.has_begun):
+            return self.session.record.refused + 1
+        return 0
+
+    def _blame(self, refusal: AgentError) -> Report:
+        """Return the outcome of a run that has ended with a probe."""
+        probe, report = self.transcript, self._error_report(evolve(refusal, is_of_request=True))
+        if probe.has_begun and probe.error is None:
+            reason = f"the model answers, but keeps refusing this task: {report.text}"
+            return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])
+        return evolve(report, fault=Fault.PROVIDER)
 
     def _has_lost_session(self, exit_code: int) -> bool:
         """Whether this turn's session is missing, damaged or too long."""
@@ -196,12 +219,16 @@ class AgentRun:
             model=last.model,
             refusals=[*last.refusals],
             omits_usage=last.omits_usage,
+            is_overage=last.is_overage,
+            is_compacted=last.is_compacted,
         )
         self._other_output, self._retrying_since_s = OutputEnds(), None
         self._prompt, self._may_start_again = prompt, False
         if session is None:
-            self._meter, self._is_remembered = Meter(), False
+            self._meter, self._is_remembered, self._resumed = Meter(), False, None
         more = self.profile.resume(session) if session and self.profile.resume else ()
+        if self.session and self._resumed:
+            more = [*self.session.model_option, *more]
         return evolve(self.command, argv=(*self._argv, *more), stdin=self.profile.encode(prompt))
 
     def _charge(self) -> Transcript:
@@ -214,7 +241,8 @@ class AgentRun:
     def _remember(self) -> None:
         """Keep this session for the next run. One without a response replaces no other."""
         transcript = self.transcript
-        if self.session and transcript.session and (transcript.has_begun or self._is_remembered):
+        is_worth_it = self._probed is None and (transcript.has_begun or self._is_remembered)
+        if self.session and transcript.session and is_worth_it:
             self.session.remember(transcript.session, self._meter)
             self._is_remembered = True
 
@@ -224,6 +252,17 @@ class AgentRun:
             return
         if transcript.session is not None:
             transcript.model = transcript.model or session.model(transcript.session)
+        session.note_model(transcript.model)
+        if self._probed is not None:
+            session.note_refusals(REFUSED_RUNS_MAX if transcript.has_ended else 0)
+            transcript.session = self._probed.session
+            return
+        if (refusals := self._count_refusals()) or transcript.has_ended:
+            session.note_refusals(refusals)
+        # Otherwise the session may have less than this prompt, or instructions that differ from it.
+        is_same = self._resumed in (None, transcript.session) and not self._told
+        if self._is_remembered and is_same and not transcript.is_compacted:
+            session.note_prompt(self.job.prompt)
         is_silent = not (self._is_remembered or transcript.error or transcript.retrying)
         has_hung = is_silent and stall_s is not None and self.clock() - self._started_s > stall_s
         if has_hung or (transcript.error is not None and transcript.error.is_overflow):
@@ -260,12 +299,15 @@ class AgentRun:
     def _conclude(self, exit_code: int) -> Report | Incomplete:
         self._flush()
         transcript, first, name = self.transcript, self._first, self.profile.name
+        if self._probed is not None and self._probed.error is not None:
+            return self._blame(self._probed.error)
         if (failure := self._failure(exit_code)) is not None:
             # An agent whose session cannot be resumed has still given its first answer.
             if (
                 first is None
                 or self.profile.resume is None
-                or failure.outcome is Outcome.WORKER_FAILED
+                or failure.fault is not None
+                or (transcript.error is not None and transcript.error.is_refusal(has_begun=True))
                 or transcript.has_begun
                 or self.profile.hides_cut_off
             ):
@@ -315,7 +357,7 @@ class AgentRun:
 
     def _error_report(self, error: AgentError) -> Report:
         reason = f"{self.profile.name}: {error.message}"[:REASON_CHARACTERS_MAX]
-        if error.fault is None and not error.is_outage:
+        if error.fault is None and not error.is_refusal(has_begun=self.transcript.has_begun):
             return Report(Outcome.TASK_FAILED, reason)
         reset_at_s = self.transcript.reset_at_s if error.fault is Fault.QUOTA else None
         return Report(Outcome.WORKER_FAILED, reason, error.fault, reset_at_s, is_agents_fault=True)

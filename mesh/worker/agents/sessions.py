@@ -28,6 +28,7 @@ from mesh.worker.sandbox.layout import Layout
 
 #: An id comes from the agent's output, and goes into command lines and file patterns.
 _ID: Final = re.compile(r"\w[\w.-]{0,63}", re.ASCII)
+_MODEL: Final = re.compile(r"\w[!-~]{0,199}", re.ASCII)
 
 
 @define
@@ -39,6 +40,9 @@ class Session:
     profile: Profile
     clock: Clock
     warn: Callable[[str], None]
+    #: What takes the resumed session back to the agent's default model.
+    model_option: tuple[str, ...] = ()
+    _is_saved: bool = True
 
     @property
     def environment(self) -> Mapping[str, str]:
@@ -48,8 +52,13 @@ class Session:
     @contextmanager
     def keeping(self, home: Path) -> Iterator[None]:
         """Give a confined agent its conversation in its private *home*, for the block."""
+
+        def warn(text: str) -> None:
+            self._is_saved = False
+            self.warn(text)
+
         kept = self.place / FILES
-        with self.profile.conversation.keeping(kept, home, clock=self.clock, warn=self.warn):
+        with self.profile.conversation.keeping(kept, home, clock=self.clock, warn=warn):
             yield
 
     def remember(self, session: str, meter: Meter) -> None:
@@ -59,10 +68,26 @@ class Session:
             found = self._conversations.glob(own) if own and not self.record.is_confined else ()
             self._store(
                 id=session,
+                # A worker that is killed may lose the end of the conversation.
+                prompt=None,
                 take_over=self.profile.take_over(session),
                 counted=meter.stored,
                 transcripts=sorted({*self.record.transcripts, *map(str, found)}),
             )
+
+    def note_prompt(self, prompt: str) -> None:
+        """Note that the remembered session has *prompt*, once its run has ended."""
+        if self._is_saved:
+            self._store(prompt=prompt)
+
+    def note_model(self, model: str | None) -> None:
+        """Note the *model* that has run, which is the agent's default if none was named."""
+        if self.record.model is None and model and _MODEL.fullmatch(model):
+            self._store(default_model=model)
+
+    def note_refusals(self, count: int) -> None:
+        if count != self.record.refused:
+            self._store(refused=count)
 
     def forget(self) -> None:
         """Have the next run start from the work log."""
@@ -98,7 +123,12 @@ class Sessions:
     wrap: str | None = None
 
     def open(
-        self, assignment: Assignment, purpose: Purpose, profile: Profile, folder: Path
+        self,
+        assignment: Assignment,
+        purpose: Purpose,
+        profile: Profile,
+        folder: Path,
+        model: str | None = None,
     ) -> Session:
         """Return the session for a run in *folder*. It has an id if there is one to resume."""
         task, client = assignment.task, assignment.client
@@ -115,20 +145,35 @@ class Sessions:
             wrap=self.wrap,
             trust=sorted(assignment.trust),
             attempt=assignment.attempt if purpose.task == task["id"] else None,
+            model=model,
         )
-        last = SessionRecord.read(place)
+        last, option = SessionRecord.read(place), tuple[str, ...]()
         if last is not None and _continues(record, last, has_id=bool(profile.resume)):
             record = evolve(record, id=last.id, take_over=last.take_over, counted=last.counted)
+            record = evolve(record, prompt=last.prompt, model=model or last.model)
+            if model is None and last.model and last.default_model:
+                option = "--model", last.default_model
         else:
             shutil.rmtree(place / FILES, ignore_errors=True)
-        record = evolve(record, transcripts=last.transcripts if last else [])
+        if last is not None:
+            record = evolve(
+                record,
+                transcripts=last.transcripts,
+                default_model=last.default_model,
+                refused=last.refused,
+            )
         with suppress(OSError):
             for litter in place.glob("copy-*"):
                 shutil.rmtree(litter)
             record.write(place)
             (place / FILES).mkdir(exist_ok=True)
         return Session(
-            place, record, profile, client.clock, lambda it: client.echo(f"{task['short']}: {it}")
+            place,
+            record,
+            profile,
+            client.clock,
+            lambda it: client.echo(f"{task['short']}: {it}"),
+            option,
         )
 
 
@@ -138,8 +183,10 @@ def _continues(new: SessionRecord, last: SessionRecord, *, has_id: bool) -> bool
 
     What a confined agent wrote never reaches an unconfined one, nor does text from before `--trust`
     reach a run under it. In another folder, Gemini CLI finds no session and OpenCode hangs.
+    A session keeps its model unless another is named, so going back takes the default's name.
     """
-    if has_id and (last.id is None or new.folder != last.folder):
+    is_on_other_model = last.model and not (new.model or last.default_model)
+    if has_id and (last.id is None or new.folder != last.folder or is_on_other_model):
         return False
     return (new.is_confined, new.trust) == (last.is_confined, last.trust)
 

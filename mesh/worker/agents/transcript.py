@@ -26,7 +26,9 @@ _LOGIN: Final = re.compile(
     re.IGNORECASE,
 )
 _QUOTA: Final = re.compile(
-    r"quota|usage[ _]limit|rate[ _]limit|too many requests|credit balance|billing", re.IGNORECASE
+    r"quota|usage[ _]limit|rate[ _]limit|too many requests|credit balance|billing"
+    r"|out of credits|spend cap",
+    re.IGNORECASE,
 )
 _CAPACITY: Final = re.compile(
     r"overloaded|high demand|\b(?:at|no) capacity|(?:service|temporarily) unavailable",
@@ -46,15 +48,27 @@ _TOO_LONG: Final = re.compile(
     r"too long|context[ _]?(?:window|length|overflow)|token count.{0,40}exceeds|too large",
     re.IGNORECASE,
 )
+_CUT_OFF: Final = re.compile(r"max_output_tokens", re.IGNORECASE)
 _STATUS: Final = re.compile(r"\b(?:status|code|error)\W{0,4}([45]\d\d)\b", re.IGNORECASE)
 
 
 @frozen
 class AgentError:
-    """An error that a coding agent reported, with the model provider's HTTP status if known."""
+    """
+    An error that a coding agent reported, with the model provider's HTTP status if known.
+
+    *is_of_request* if the agent's events say that a request failed, and not the agent itself.
+    """
 
     message: str
     status: int | None = None
+    is_of_request: bool = False
+
+    def is_refusal(self, *, has_begun: bool) -> bool:
+        """Whether the provider has failed a request for no known reason, in whatever words."""
+        if self.fault is not None or self.is_overflow or _CUT_OFF.search(self.message):
+            return False
+        return self.is_of_request or self.is_outage or self._status is not None or not has_begun
 
     @property
     def fault(self) -> Fault | None:
@@ -127,6 +141,10 @@ class Transcript:
     counted: str | None = None
     aborted: str | None = None
     omits_usage: bool = False
+    #: Whether the agent has replaced its conversation with a summary.
+    is_compacted: bool = False
+    #: Whether a subscription's allowance was used up, and paid credits served instead.
+    is_overage: bool = False
 
     @property
     def own(self) -> Counts:

@@ -59,6 +59,13 @@ class Proxy:
     rules: Sequence[Host]
     unlisted: list[Host] = field(factory=list)
     refusals: list[str] = field(factory=list)
+    #: For the first allowed hosts that were tried, why the last try failed; None if it did not.
+    _failures: dict[Host, str | None] = field(factory=dict)
+
+    def outage(self) -> str | None:
+        """Return a failure, if the last connection to every allowed host has failed."""
+        failures = list(self._failures.values())
+        return failures[0] if failures and all(failures) else None
 
     def handle(self, client: socket.socket) -> None:
         """Serve one connection that speaks the proxy protocol."""
@@ -89,8 +96,20 @@ class Proxy:
 
     def _connect(self, request: Request) -> socket.socket:
         """Connect to the target and send the head. Raises PermissionError if it is refused."""
-        target = request.target
+        target, failure = request.target, None
         self._require_allowed(target)
+        try:
+            return self._reach(request)
+        except OSError as error:
+            if not isinstance(error, PermissionError):
+                failure = f"the sandbox cannot reach {target}: {error.strerror or error}"
+            raise
+        finally:
+            if target in self._failures or len(self._failures) < REFUSALS_MAX:
+                self._failures[target] = failure
+
+    def _reach(self, request: Request) -> socket.socket:
+        target = request.target
         if (server := _through_outer_proxy(request)) is not None:
             return server
         found = socket.getaddrinfo(target.name, target.port, type=socket.SOCK_STREAM)

@@ -100,6 +100,9 @@ class RoomCell(Cell):
     def refusals(self) -> list[str]:
         return self.room.proxy.refusals
 
+    def outage(self) -> str | None:
+        return self.room.proxy.outage() if self.room.seat and self.room.seat.resident else None
+
     def has_new_login(self) -> bool:
         return self.room.has_new_login()
 

@@ -37,11 +37,11 @@ def start(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path / "user"))
     monkeypatch.delenv("CODEX_HOME", raising=False)
 
-    def start(agent="codex", role=Role.IMPLEMENT, folder="work", trust=(), **more):
+    def start(agent="codex", role=Role.IMPLEMENT, folder="work", trust=(), model=None, **more):
         client = SimpleNamespace(clock=SYSTEM, echo=print)
         assignment = Assignment({"id": "task", "short": "task"}, 1, client, trust=trust)
         session = Sessions(tmp_path, tmp_path).open(
-            assignment, Purpose("task", role), AGENTS[agent], tmp_path / folder
+            assignment, Purpose("task", role), AGENTS[agent], tmp_path / folder, model
         )
         command = Command((agent,), b"The task\n", stall_s=60)
         return AgentRun(command, AGENTS[agent], {}, job=Work("The task\n"), session=session, **more)
@@ -64,12 +64,12 @@ def resumed(run):
     return run.command.argv[2] if len(run.command.argv) > 1 else None
 
 
-def test_the_next_run_resumes_with_the_whole_prompt_and_pays_only_for_itself(start):
+def test_the_next_run_resumes_and_pays_only_for_itself(start):
     reports = [finish(start(), total) for total in (700, 1_500, 1_600)]
     assert [report.records[0].arguments["input_tokens"] for report in reports] == [700, 800, 100]
     run = start()
     assert resumed(run) == "one"
-    assert run.command.stdin.endswith(b"\nThe task\n")
+    assert b"The task\n" not in run.command.stdin
 
 
 @pytest.mark.parametrize(
