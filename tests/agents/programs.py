@@ -140,3 +140,9 @@ def unknown_model(agent: str) -> Reject:
         return Reject(404, {"error": {"code": 404, "message": message, "status": "NOT_FOUND"}})
     error = {"type": "not_found_error", "message": "model: old"}
     return Reject(404, {"type": "error", "error": error})
+
+
+def refusal() -> Reject:
+    """A response whose status and words give no known reason."""
+    error = {"type": "invalid_request_error", "code": 400, "message": "Come back tomorrow."}
+    return Reject(400, {"type": "error", "error": error})

@@ -22,7 +22,7 @@ def work(sandbox, provider, agent, *options, **variables):
     own = {name: sandbox.environment("claude")[name] for name in ("PATH", "HOME")}
     (sandbox.home / ".codex").mkdir(exist_ok=True)
     (sandbox.home / ".codex/config.toml").write_text(
-        "[analytics]\nenabled = false\n[features]\nplugins = false\napps = false\n"
+        "[analytics]\nenabled = false\n[features]\nplugins = false\n"
         "enable_request_compression = false\n"
     )
     words = ("work", "--agent", agent, "--sandbox", "--worktree", "--until-empty", *options)

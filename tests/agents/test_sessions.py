@@ -22,6 +22,7 @@ LADDERS = {
     "gemini": ("gemini-2.5-flash", "gemini-2.5-pro"),
     "opencode": ("anthropic/claude-sonnet-4-5", "anthropic/claude-opus-4-5"),
 }
+SPARES = {agent: ladder[agent == "opencode"] for agent, ladder in LADDERS.items()}
 LAND = ("--land", "main", "--check", "grep hi hi")
 REQUEST_TOKENS = INPUT_TOKENS + OUTPUT_TOKENS
 
@@ -156,3 +157,34 @@ def test_a_planner_resumes_in_its_temporary_checkout(sandbox, agent):
         run = sandbox.work(agent)
         sandbox.machine.ok("answer", sandbox.task, "Everybody")
     assert "4321" in sandbox.model.requests[2], run
+
+
+@pytest.mark.parametrize("agent", PROFILES)
+def test_after_a_refusal_and_a_fallback_it_resumes_on_the_default_with_the_news(sandbox, agent):
+    model, options = sandbox.model, ("--fallback", f"{agent}:{SPARES[agent]}")
+    spare, take_step = SPARES[agent].rpartition("/")[2], model.next_step
+
+    def only_the_spare(body, path):
+        is_spare = spare in json.loads(body).get("model", path)
+        return take_step(body, path) if is_spare else programs.refusal()
+
+    model.next_step, model.script = only_the_spare, [Text("QUESTION: Who?")]
+    run = sandbox.work(agent, *options)
+    assert sandbox.show()["stage"] == "needs_answer", run
+    sandbox.machine.ok("answer", sandbox.task, "Everybody")
+    model.next_step, model.script = take_step, [Text("DONE: Greeted.")] * 2
+    run = sandbox.work(agent, *options)
+    assert sandbox.show()["stage"] == "done" and spare not in model.models[-1], run
+    assert "continues in a new" in model.requests[-1] and "Everybody" in model.requests[-1]
+    assert model.requests[-1].count("## How to finish") == 1
+
+
+@pytest.mark.parametrize("agent", PROFILES)
+def test_a_refusal_is_the_tasks_only_if_a_probe_is_answered(sandbox, agent):
+    sandbox.model.refuse = lambda _: programs.refusal()
+    run = sandbox.work(agent)
+    assert (run.returncode, sandbox.show()["stage"]) == (7, "ready"), run
+    sandbox.model.refuse = lambda body: programs.refusal() if "Greet the user" in body else None
+    run = sandbox.work(agent)
+    outcomes = [attempt["outcome"] for attempt in sandbox.show()["attempts"]]
+    assert outcomes == [*["released"] * 5, "failed"], run

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter
 from itertools import takewhile
 from pathlib import Path
@@ -11,6 +12,7 @@ from random import Random
 from attrs import define
 
 from mesh.worker.agents.outages import PAUSE_S_MIN
+from mesh.worker.agents.run import PROBE
 
 _TOKENS = 9
 _LOSSES = ("missing", "too long")
@@ -32,6 +34,7 @@ class Models:
         ladder: The models that are named as options.
         named: The rung that a task names, from 0, by its title.
         quota: From when to when the first agent's ladder is refused.
+        is_reworded: Quotas are reported in words that the worker does not know.
         counts: How often a run has `climbed`, `fallen back`, `resumed` or `lost` its session.
     """
 
@@ -44,6 +47,7 @@ class Models:
         begin_s = random.uniform(0, 40)
         self.quota = begin_s, begin_s + random.choice((0, 20, 90, math.inf))
         self.loss_rate = random.choice((0, 0.3, 0.6))
+        self.is_reworded = Random(f"{night.seed} wording").random() < 0.5
         self.counts, self._sessions, self._programs = Counter(), {}, {}
         self._spent, self._recorded, self._ran = Counter(), {}, {}
         #: The sessions that a worker knows, and the folders that an agent has written in.
@@ -87,6 +91,8 @@ class Models:
             self._judge_rung(program, task, model)
             if self._is_refused(program, agent, model):
                 return 75 if agent == "custom" else 1
+        if program.stdin == PROBE.encode():
+            return self._answer_probe(program)
         # Each review is a task of its own, but those of one task's deliveries share a session.
         if (title := program.environment["MESH_TASK_TITLE"]).startswith("Check: "):
             task = title
@@ -114,6 +120,20 @@ class Models:
 
     # -- models ---------------------------------------------------------------------------------
 
+    def refuse(self, program):
+        message = "Come back tomorrow." if self.is_reworded else "You've hit your usage limit."
+        program.print({"type": "turn.failed", "error": {"message": message}})
+
+    def _answer_probe(self, program):
+        if program.machine.ills["quota"]:
+            self.refuse(program)
+            return 1
+        # The quota has ended just after the third refusal, which no worker can know.
+        self.night.agent.at_fault.add(_attempt(program)[:2])
+        program.print({"type": "item.completed", "item": {"type": "agent_message", "text": "Yes"}})
+        program.print({"type": "turn.completed"})
+        return 0
+
     def _judge_rung(self, program, task, model):
         night = self.night
         if len(self.ladder) < 2 or task not in night.tasks:
@@ -138,7 +158,10 @@ class Models:
         self._refused[key] = count, night.clock.now(), night.faults_left
         if is_over:
             night.log(program.machine.name, f"the quota of {agent} {model} is used up")
-            program.print({"type": "turn.failed", "error": {"message": "usage limit reached"}})
+            self.refuse(program)
+            if self.is_reworded:
+                # The worker cannot tell this from a damaged session, and tries a new one.
+                self._resumable.pop((*_attempt(program)[:2], agent), None)
         return is_over
 
     def _judge_fallback(self, program):
@@ -186,8 +209,15 @@ class Models:
             night.log(name, f"resumes the session {key}")
         self._programs[program], session = key, self._sessions[key]
         # A whole prompt replaces the earlier ones. Anything less adds to them.
-        if b"## How to finish" not in program.stdin:
-            program.stdin = session.prompts + program.stdin
+        if is_news := b"Any section below replaces" in program.stdin:
+            sections, lines = (
+                re.split(rb"(?m)^(?=## )", session.prompts),
+                program.stdin.split(b"\n"),
+            )
+            replaced = {it for it in lines if it.startswith(b"## ") and b"(update)" not in it}
+            session.prompts = b"".join(it for it in sections if it.split(b"\n")[0] not in replaced)
+        if is_news or b"## How to finish" not in program.stdin:
+            program.earlier, program.stdin = session.prompts, session.prompts + program.stdin
         session.prompts, session.model = program.stdin, model
         program.print({"type": "thread.started", "thread_id": key, "session_id": key})
         return True

@@ -36,6 +36,8 @@ class Program:
     _news: object = None
     machine: object = None
     process: object = None
+    #: What its session had been given before. `stdin` starts with it.
+    earlier: bytes = b""
 
     def start(self):
         clock = self.night.clock
@@ -148,9 +150,7 @@ class Agent:
                 program.print({"type": "error", "message": "Reconnecting... waiting for network"})
                 await trio.sleep(10)
         if ills["quota"] and program.argv[0] == "codex":
-            program.print(
-                {"type": "turn.failed", "error": {"message": "You've hit your usage limit."}}
-            )
+            night.models.refuse(program)
             return 1
         if ills["agent_login"] and program.argv[0] == "codex":
             message = "Your access token could not be refreshed. Please log out and sign in again."

@@ -46,11 +46,11 @@ class Reviews:
 
     def heed(self, program, task):
         """Let a task's agent act on the finding, if its prompt has it."""
-        count = program.stdin.count(_FINDING.encode())
+        count = program.stdin.removeprefix(program.earlier).count(_FINDING.encode())
         # Each side of a partition may have rejected it.
         if count > len(self._rejections[task.title]) and self.night.options.agent:
             self.night.violate("no fact appears twice in a prompt", task.title)
-        if count:
+        if _FINDING.encode() in program.stdin:
             (program.folder / f"brief-{task.title}").touch()
 
     async def review_as_agent(self, program):

@@ -7,6 +7,7 @@ import math
 import pytest
 from attrs import evolve
 
+from mesh.worker.agents.run import PROBE
 from tests.nights.night import Night, Violation
 
 pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
@@ -31,6 +32,20 @@ def night_with(folder, *, agent="codex", fallback=None, quota_s=0.0, loss_rate=0
 def test_all_work_lands_during_a_quota_that_never_ends(tmp_path, agent, fallback):
     night = night_with(tmp_path, agent=agent, fallback=fallback, quota_s=math.inf).run()
     assert night.models.counts["fallen back"] >= 4
+
+
+@pytest.mark.slow
+def test_a_quota_in_unknown_words_uses_no_attempt(tmp_path):
+    night = night_with(tmp_path)
+    night.models.is_reworded, ills, refuse = True, night.machines[0].ills, night.models.refuse
+    ills["quota"] = 1
+
+    def refuse_until_a_probe(program):
+        refuse(program)
+        ills["quota"] = int(program.stdin != PROBE.encode())
+
+    night.models.refuse = refuse_until_a_probe
+    assert night.run().models.counts["climbed"] and not ills["quota"]
 
 
 def test_tasks_climb_and_land_although_every_session_is_lost(tmp_path):
