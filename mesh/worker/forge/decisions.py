@@ -258,7 +258,8 @@ def _for_results(seen: Observation, *, merges: bool) -> Wait | None:
     if seen.ci == Result.PENDING or not seen.is_settled:
         return _lasting("waits for CI", seen.head_age_s > STUCK_S)
     if stopped := [job for job in seen.jobs if job.result is Result.STOPPED]:
-        return Wait(f"waits for someone to run {_names(stopped)}")
+        why = next((f": {job.obstacle[:300]}" for job in stopped if job.obstacle), "")
+        return Wait(f"waits for someone to run {_names(stopped)}{why}")
     is_late, rules = seen.head_age_s > MISSING_S, seen.rules
     missing = [name for name in rules.checks if all(name != job.name for job in seen.jobs)]
     # The forge knows best which job meets a rule, so a missing name only explains its refusal.

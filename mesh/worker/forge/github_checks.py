@@ -7,6 +7,7 @@ cannot start has none, and those of a superseded run stay listed.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -27,6 +28,7 @@ _CONCLUSIONS: Final[dict[str | None, Result]] = {
 #: Runs for other events, such as a schedule, are filed under the default branch's tip by chance.
 _EVENTS: Final = ("push", "pull_request", "merge_group", "workflow_dispatch", "dynamic")
 _TIMED_OUT: Final = "exceeded the maximum execution time"
+_NOT_STARTED: Final = re.compile(r"job was not (started|acquired)|spending limit", re.IGNORECASE)
 #: A run and the event that caused it get their times from different services. A guess.
 _SLACK_S: Final = 60.0
 
@@ -93,25 +95,39 @@ class Checks:
     def _of_run(self, run: _Run) -> Iterator[Job]:
         whole, results = run.whole, set[Result]()
         path = self.api.listing(f"/actions/runs/{run.id}/jobs")
-        for listed in self.api.http.pages(path, _job, "jobs"):
+        is_barred = False
+        for listed, is_unstarted in self.api.http.pages(path, _listed_job, "jobs"):
             job = evolve(listed, workflow=whole.workflow)
             if whole.result is Result.PASSED:
                 job = evolve(job, result=Result.PASSED)  # The workflow allows this one to fail.
             elif job.result is Result.STOPPED and (why := self._time_out(job)):
                 job = evolve(job, result=Result.FAILED, summary=why)
+            elif job.result is Result.FAILED and is_unstarted and (why := self._obstacle(job)):
+                job, is_barred = evolve(job, result=Result.STOPPED, obstacle=why), True
             results.add(job.result)
             yield job
         # Jobs are created only once those that they need have ended.
-        is_explained = whole.result is not Result.PENDING and Result.FAILED in results
+        is_explained = whole.result is not Result.PENDING and (
+            Result.FAILED in results or is_barred
+        )
         if whole.result not in results and not is_explained:
             yield whole
 
     def _time_out(self, job: Job) -> str | None:
         """Return the annotation that alone tells a time-out from a cancellation."""
+        return next((it for it in self._annotations(job) or () if _TIMED_OUT in it), None)
+
+    def _obstacle(self, job: Job) -> str | None:
+        """Return why a job has failed without a step, unless its workflow is the cause."""
+        if (messages := self._annotations(job)) is None:
+            return "GitHub gave it no runner, as when a bill is unpaid; its page has the reason"
+        return next(filter(_NOT_STARTED.search, messages), None)
+
+    def _annotations(self, job: Job) -> list[str] | None:
+        """None if the token cannot read them, as no fine-grained one can."""
         with unless(403, 404):
             path = self.api.listing(f"/check-runs/{job.handle}/annotations")
-            messages = self.api.http.pages(path, lambda it: text(it["message"]))
-            return next((message for message in messages if _TIMED_OUT in message), None)
+            return self.api.http.pages(path, lambda it: text(it["message"]))
         return None
 
     def _of_apps(self, commit: str) -> list[Job]:
@@ -161,6 +177,11 @@ def _job(found: Any) -> Job:
         updated_s=seconds(found["completed_at"] or found["started_at"]),
         handle=str(int(found["id"])),
     )
+
+
+def _listed_job(found: Any) -> tuple[Job, bool]:
+    """Return a workflow's job, and whether it has had neither a runner nor a step."""
+    return _job(found), found.get("steps") == [] and not found.get("runner_id")
 
 
 def _check_run(found: Any) -> tuple[int, Job] | None:

@@ -153,6 +153,7 @@ class Job:
     Attributes:
         workflow: Tells jobs of one name apart.
         handle: For the adapter to find its log.
+        obstacle: Why the forge did not start it, such as an unpaid bill.
     """
 
     name: str
@@ -162,6 +163,7 @@ class Job:
     url: str = ""
     updated_s: float = 0.0
     handle: str | None = None
+    obstacle: str = ""
 
 
 @frozen(kw_only=True)

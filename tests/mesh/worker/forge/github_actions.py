@@ -9,6 +9,8 @@ Sources, in GitHub's documentation unless they name a repository:
 - An invalid workflow file gives a failed run without jobs (pytorch/pytorch 81808).
 - "Workflow syntax", `timeout-minutes`: the job is cancelled. Only its annotation says why
   (paiml/aprender 3293).
+- A job that billing has barred fails without a runner or a step, and only its annotation says why
+  (qf-studio/pilot 4591).
 - "Events that trigger workflows": a scheduled run belongs to the default branch's last commit, and
   a merge queue's to a commit on `gh-readonly-queue/BASE/pr-NUMBER-COMMIT`.
 """
@@ -76,6 +78,13 @@ class Actions:
         order = ("pending", "failure", "cancelled", "success", "skipped")
         self.conclude(run, next(result for result in order if result in results))
 
+    def refuse(self, run, name, reason):
+        """Fail a job without starting it."""
+        self.report(run, name, "failure")
+        job = self.jobs[run["id"]][name]
+        job |= {"steps": [], "runner_id": 0}
+        self.annotations[job["id"]] = [{"message": reason}]
+
     def report_as_app(self, commit, name, state):
         self.of_apps.setdefault(commit, []).append(self._job(name, state))
 
@@ -88,7 +97,8 @@ class Actions:
         own = [(job, "github-actions") for run in runs for job in self.jobs[run["id"]].values()]
         output = dict.fromkeys(("title", "summary", "text"))
         return [
-            job | {"app": {"slug": app, "owner": {"login": "github"}}, "output": output}
+            {key: job[key] for key in job if key not in {"steps", "runner_id"}}
+            | {"app": {"slug": app, "owner": {"login": "github"}}, "output": output}
             for job, app in (*own, *((job, "other") for job in self.of_apps.get(commit, ())))
         ]
 

@@ -55,6 +55,29 @@ def test_a_time_out_is_a_failure_and_a_cancellation_is_not(stand_in):
     assert results(stand_in) == [("hangs", Result.FAILED), ("stopped", Result.STOPPED)]
 
 
+@pytest.mark.parametrize(
+    ("reason", "lacks", "stage"),
+    [
+        (
+            "The job was not started because your account is locked due to a billing issue.",
+            (),
+            "landing",
+        ),
+        ("The token cannot read this.", ("checks",), "landing"),
+        ("Error when evaluating 'runs-on' for job 'test'.", (), "ready"),
+    ],
+)
+def test_a_job_that_billing_has_barred_waits_for_a_person(team, reason, lacks, stage):
+    site, team.site.lacks = team.site, set(lacks)
+    task = team.propose(worker := team.worker())
+    site.actions.refuse(site.actions.start(adapter(site).pull(1).head), "test", reason)
+    worker.land()
+    shown = team.person.show(task)
+    assert shown["stage"] == stage
+    if stage == "landing":
+        assert shown["wait"]["needs_person"] and "bill" in shown["wait"]["message"]
+
+
 def test_the_checks_of_apps_are_read_if_the_token_may(stand_in):
     for state in ("failure", "success"):
         stand_in.actions.report_as_app(COMMIT, "preview", state)
