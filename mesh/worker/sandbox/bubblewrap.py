@@ -100,6 +100,8 @@ class Bubblewrap(Sandbox):
     def _mounts(
         self, room: Room, named: Sequence[Path] = (), *, is_bare: bool = False
     ) -> list[Mount]:
+        if not is_bare:
+            self.surroundings = self.surroundings.current()
         surroundings = self._bare if is_bare else self.surroundings
         home, private, login = Path.home().resolve(), room.home, room.policy.login
         surroundings.furnish(home=private, cache=room.cache())

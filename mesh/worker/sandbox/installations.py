@@ -93,6 +93,14 @@ class Installations:
                 with suppress(OSError):
                     self._search_folder(Path(entry))
 
+    def have_moved(self) -> bool:
+        """Whether a link has changed or a program is gone since `collect`, as after an update."""
+        try:
+            is_relinked = any(link.readlink() != text for link, text in self.links.items())
+        except OSError:
+            return True
+        return is_relinked or not all(map(os.path.lexists, self.shown))
+
     def show(self, path: Path) -> None:
         """Show *path*, unless it is a hidden folder itself, or a command may have chosen it."""
         real, links = follow(path)

@@ -2,7 +2,7 @@
 What a confined command has of this machine, whichever tool confines it.
 
 Every path here is resolved, so no second name leads around a rule. For any file, the rule of the
-nearest folder above it decides. `Surroundings.survey` looks at the machine once; its methods give
+nearest folder above it decides. `Surroundings.survey` looks at the machine; its methods give
 the paths, the variables and the settings files of one command.
 """
 
@@ -72,6 +72,7 @@ class Surroundings:
     _found: Installations
     _places: Mapping[str, str]
     _copies: Mapping[str, str]
+    _named_node: Path
 
     @classmethod
     def survey(cls, policy: Policy, *, node: Path, top: Path) -> Surroundings:
@@ -93,7 +94,15 @@ class Surroundings:
         }
         found.links |= _usual_links(node)
         system = tuple(path.resolve() for path in SYSTEM if path.exists())
-        return cls(policy, top, node.resolve(), system, found, places, settings_files.copies())
+        return cls(
+            policy, top, node.resolve(), system, found, places, settings_files.copies(), node
+        )
+
+    def current(self) -> Surroundings:
+        """Return these surroundings, or a new survey if the programs have moved."""
+        if not self._found.have_moved():
+            return self
+        return self.survey(self.policy, node=self._named_node, top=self.top)
 
     def without_programs(self) -> Surroundings:
         """Return these surroundings with only the system's programs, which take fewer mounts."""

@@ -46,6 +46,7 @@ class Wrapper(Sandbox):
 
     def describe(self, room: Room) -> dict[str, list[str]]:
         layout, login = room.layout, room.policy.login
+        self.surroundings = self.surroundings.current()
         seen = self.surroundings.visibility(room.top, self.policy.scripts if room.seat else ())
         read = seen.names("read")
         write = [room.top, room.cache(), room.files / "mesh", room.home, *self.policy.writable]
