@@ -11,6 +11,7 @@ import os
 import re
 import shutil
 from collections import deque
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
@@ -19,8 +20,9 @@ from attrs import define, evolve, field
 
 from mesh.core.errors import Unavailable
 from mesh.core.excerpts import last_lines
-from mesh.worker.git import hooks, local_files
+from mesh.worker.git import configured_hooks, hooks, local_files
 from mesh.worker.git.preparation import prepare, throwaway
+from mesh.worker.git.process import GIT
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.shell import Shell
@@ -60,7 +62,7 @@ class PrePush:
     ) -> str | None:
         """Return why the hook refuses to move *branch* from *old* to *commit*, if it does."""
         folder = Path(hooks.previous_folder(self.repository))
-        if (commit, branch) in self._passed or not _needs_running(self.repository.top / folder):
+        if (commit, branch) in self._passed or not has_hook(self.repository):
             return None
         shell, is_stopping = self.shell, worktree is None and self.shell.stopping.is_set()
         if is_stopping:
@@ -74,16 +76,26 @@ class PrePush:
             step = "the set-up for the pre-push hook" if result else "the pre-push hook"
             if result is None:
                 local_files.copy_for_hooks(worktree, folder)
-                line, hook = update_line(commit, branch, old), self._place(folder, worktree)
-                argv = ("sh", "-c", _LAUNCHER, line, str(hook), self.via, self._url())
-                result = shell.run(argv, worktree.folder)
-        if not result.has_failed:
+                launcher = "sh", "-c", _LAUNCHER, update_line(commit, branch, old)
+                runs = (
+                    shell.run((*launcher, *hook, self.via, self._url()), worktree.folder)
+                    for hook in self._hooks(folder, worktree)
+                )
+                result = next((run for run in runs if run.has_failed), None)
+        if result is None:
             self._passed.append((commit, branch))
             return None
         if is_stopping:
             raise Unavailable(f"{step} {result.ending} during a shutdown")
         output = last_lines(result.output, _QUOTED_CHARACTERS_MAX)
         return f"{step} {result.ending}{': ' if output else ''}{output}"
+
+    def _hooks(self, folder: Path, worktree: Worktree) -> Iterator[tuple[str, ...]]:
+        """Yield the command of each hook, in git's order."""
+        for command in _configured(self.repository):
+            yield "sh", "-c", f'{command} "$@"', _NAME
+        if _needs_running(self.repository.top / folder):
+            yield (str(self._place(folder, worktree)),)
 
     def _place(self, folder: Path, worktree: Worktree) -> Path:
         """
@@ -112,7 +124,14 @@ class PrePush:
 
 
 def has_hook(repository: Repository) -> bool:
-    return _needs_running(repository.top / hooks.previous_folder(repository))
+    folder = repository.top / hooks.previous_folder(repository)
+    return _needs_running(folder) or bool(_configured(repository))
+
+
+def _configured(repository: Repository) -> list[str]:
+    if not configured_hooks.are_supported(GIT):
+        return []
+    return configured_hooks.commands(repository.config(*configured_hooks.LISTING).output, _NAME)
 
 
 def update_line(commit: str, branch: str, old: str | None) -> str:

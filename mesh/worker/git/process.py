@@ -20,6 +20,7 @@ from attrs import evolve, field, frozen
 from mesh.core.errors import LocalError, Precondition, Unavailable
 from mesh.observe.process_tree import WORKER_MARKER
 from mesh.worker import confinement
+from mesh.worker.git import configured_hooks
 from mesh.worker.machine import MachineTrouble
 from mesh.worker.process import REDIRECTING, os_bytes
 
@@ -36,6 +37,13 @@ _READ_BYTES: Final = 64 * 1024
 VERSION_MIN: Final = "2.31"
 #: Even a fetch runs a hook (`reference-transaction`), and would do so in the user's checkout.
 _NO_HOOKS: Final = ("-c", "core.hooksPath=/dev/null")
+#: Frequent commands that run no hook.
+_HOOKLESS: Final = frozenset(
+    {
+        *("cat-file", "commit-tree", "config", "diff-tree", "for-each-ref", "log", "ls-files"),
+        *("ls-remote", "ls-tree", "merge-base", "rev-list", "rev-parse", "var", "version"),
+    }
+)
 #: Options for mechanical steps, whose outcome must not depend on the user's settings.
 MECHANICAL: Final = (
     *("-c", "rerere.enabled=false"),
@@ -173,7 +181,11 @@ class Git:
         inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
         # Git finishes its step if the worker is killed: killing it too would leave lock files.
         inherited.pop(WORKER_MARKER, None)
-        options = () if arguments[0] == "config" else _NO_HOOKS
+        options = [] if arguments[0] == "config" else [*_NO_HOOKS]
+        if arguments[0] not in _HOOKLESS and configured_hooks.are_supported(GIT):
+            listing = self.run("config", *configured_hooks.LISTING).output
+            options += configured_hooks.turning_off(listing)
+            inherited |= configured_hooks.OFF
         environment = {**inherited, "GIT_TERMINAL_PROMPT": "0", "LANGUAGE": "C", **self.environment}
         rules = confinement.current() if self.worktree else confinement.UNCONFINED
         top = self.worktree or self.folder

@@ -39,13 +39,13 @@ _STATE: Final = re.compile(
     r"|rebase-merge|rebase-apply|sequencer"
 )
 #: What git and `mesh` read besides, relative to the worktree's and to the shared git directory.
-_OWN_FILES: Final = ("mesh-ignore", "info/sparse-checkout")
+_OWN_FILES: Final = ("mesh-ignore", "mesh-secrets", "info/sparse-checkout")
 _SHARED_FILES: Final = ("info/exclude", "info/attributes", "shallow", "mesh/project", STATE_FILE)
 #: The settings that a cell gets. Credentials are in others, such as `http` and `url`.
 _SETTINGS: Final = re.compile(
     r"(?!core\.(worktree|bare|fsmonitor|sshcommand|askpass)|extensions\.(refstorage|worktreeconfig))"
     r"(core|extensions|user|init|branch|remote|submodule|filter|diff|merge|pull|rebase|apply)\..*"
-    r"|mesh\.(setup|checktimeout|previoushookspath)"
+    r"|hook\..*|mesh\.(setup|checktimeout|previoushookspath)"
 )
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]*@")
 _LOOSE: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{38}|[0-9a-f]{62})")
@@ -78,6 +78,9 @@ def named_files(layout: Layout, settings: list[tuple[str, str]]) -> list[Path]:
     links = [hook.resolve() for folder in folders for hook in folder.glob("*") if hook.is_symlink()]
     files = named("core.excludesfile", "core.attributesfile")
     files += [Path.home() / ".config/git" / name for name in ("ignore", "attributes")]
+    hooks = (value for key, value in settings if re.fullmatch(r"hook\..+\.command", key))
+    words = (os.path.expanduser(word) for hook in hooks for word in hook.split()[:2])  # noqa: PTH111
+    files += [Path(word) for word in words if word[0] == "/" and os.path.isfile(word)]  # noqa: PTH113
     outside = [path for path in (*links, *files) if not path.is_relative_to(layout.top)]
     return [path for path in (*folders, *outside) if path.exists()]
 
