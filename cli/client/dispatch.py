@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 #: stopping, or another command is using it, and each of those ends soon.
 BUSY_S_MAX: Final = 10.0
 _POLL_S: Final = 0.05
-_REPORTED: Final = frozenset({"result", "reason", "note", "text"})
 
 OFFLINE_NOTE: Final = "the node is not running: saved locally, it replicates after `mesh up`"
 
@@ -37,7 +36,9 @@ def call(
     `App.call` describes the arguments.
     """
     if is_write and "MESH_TASK_ID" in os.environ:
-        arguments = _masked(arguments)
+        from mesh.observe.prose import masked_arguments  # noqa: PLC0415 - only under `mesh work`
+
+        arguments = masked_arguments(arguments)
     home = app.home.open(app.home.path)
     deadline_s = time.monotonic() + BUSY_S_MAX
     while True:
@@ -70,17 +71,6 @@ def call(
         if is_write:
             app.note(OFFLINE_NOTE)
         return result
-
-
-def _masked(arguments: Mapping[str, Any]) -> dict[str, Any]:
-    """Hide secrets in the result, reason or note that a command run by `mesh work` submits."""
-    from mesh.observe.masking import Masker  # noqa: PLC0415 - only under `mesh work`
-
-    masker = Masker(os.environ)
-    return {
-        name: masker.mask(value) if name in _REPORTED and isinstance(value, str) else value
-        for name, value in arguments.items()
-    }
 
 
 def _direct(

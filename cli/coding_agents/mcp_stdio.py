@@ -7,6 +7,7 @@ One runs for the lifetime of each agent, so it imports very little; the server i
 from __future__ import annotations
 
 import json
+import os
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -81,6 +82,10 @@ def _codex_session(message: str) -> str | None:
 def _call_node(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
     """Forward an MCP message to the node; return the response, or None for a notification."""
     arguments = {name: value for name, value in args.items() if value is not None}
+    if "MESH_TASK_ID" in os.environ:
+        from mesh.observe.prose import masked_arguments  # noqa: PLC0415 - only under `mesh work`
+
+        arguments = masked_arguments(arguments)
     try:
         socket_path = app.home.open(app.home.path).find_socket()
         if socket_path is None:

@@ -1,20 +1,28 @@
 """
 Secret masking for command output, applied before it is logged or signed.
 
-Masked are the values of environment variables whose names suggest a secret, and well-known key
-formats. A secret that the command transforms, for example into base64, is not recognised.
+Masked are the values of variables and of copied files' settings whose names suggest a secret, and
+well-known key formats, also amid colour codes. A secret that the command transforms, for example
+into base64, is not recognised.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from bisect import bisect_right
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from pathlib import Path
 from typing import Final
 
 HIDDEN: Final = "(hidden)"
 #: Variables that this process has taken out of its environment. They stay masked.
 WITHHELD: Final[dict[str, str]] = {}
+#: The secrets in the files that this process has copied for its commands.
+COPIED: Final[set[str]] = set()
+#: Names a file with those of one command, one on each line.
+COPIED_VARIABLE: Final = "MESH_TASK_MASK_FILE"
 #: Shorter values, such as `true`, would mask ordinary text.
 SECRET_CHARACTERS_MIN: Final = 8
 #: A stream is masked line by line. A line or key block is held back only up to this length.
@@ -32,11 +40,13 @@ _HARMLESS_NAME: Final = re.compile(
     r"^(?:MESH_TASK_TOKEN|GIT_CONFIG_KEY_\d+)$|_(?:DIR|FILE|METHOD|MODE|PATH|SOCK|TYPE)$",
     re.IGNORECASE,
 )
+#: Also as JSON has it, and as `tput sgr0` ends a colour.
+_COLOUR: Final = re.compile(r"(?:\x1b|\\u001[bB])(?:\[[0-9;:?]{0,64}[A-Za-z]|\(B)")
 _KEY_BEGIN: Final = r"-----BEGIN [A-Z ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----"
 _KEY_END: Final = r"-----END [A-Z ]{0,40}PRIVATE KEY[A-Z ]{0,10}-----"
 #: What may follow the first line of a key: headers and base64, also with JSON-escaped newlines.
 _KEY_BODY: Final = r"(?:[\w+/=\s:,]|-(?!-)|\\[nr])*"
-_OPEN_KEY: Final = re.compile(rf"{_KEY_BEGIN}{_KEY_BODY}\Z")
+_OPEN_KEY: Final = re.compile(rf"{_KEY_BEGIN}{_KEY_BODY}(?:{_COLOUR.pattern}{_KEY_BODY})*+\Z")
 
 
 def _token(prefix: str, rest: str) -> str:
@@ -72,7 +82,11 @@ class Masker:
     """Hides secrets in text: values of secret environment variables, and known token formats."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
-        values = sorted({*_secret_values(environment), *_secret_values(WITHHELD)})
+        plain = {*_secret_values(environment), *_secret_values(WITHHELD), *COPIED}
+        if listed := environment.get(COPIED_VARIABLE):
+            with suppress(OSError):
+                plain.update(secret_lines(Path(listed).read_bytes().decode(errors="replace")))
+        values = sorted({*plain, *(json.dumps(value)[1:-1] for value in plain)})
         self._patterns = [re.compile(text) for text in (*map(re.escape, values), *_FORMATS)]
 
     def mask(self, text: str) -> str:
@@ -88,13 +102,22 @@ class Masker:
 
         *with_context* includes the text by which a secret was recognised, such as `Bearer`.
         """
-        matches = sorted(
-            match.span(0 if with_context else match.lastgroup or 0)
-            for pattern in self._patterns
-            for match in pattern.finditer(text)
-        )
+
+        def find(text: str) -> Iterator[tuple[int, int]]:
+            found = (match for pattern in self._patterns for match in pattern.finditer(text))
+            return (match.span(0 if with_context else match.lastgroup or 0) for match in found)
+
+        # A colour code may part a secret from the word before it, or stand in its middle.
+        matches = list(find(_COLOUR.sub(lambda code: "\0" * len(code[0]), text)))
+        places, removed = [], [0]
+        for code in _COLOUR.finditer(text):
+            places.append(code.start() - removed[-1])
+            removed.append(removed[-1] + len(code[0]))
+        for start, end in find(_COLOUR.sub("", text)) if places else ():
+            before, within = (removed[bisect_right(places, at)] for at in (start, end - 1))
+            matches.append((start + before, end + within))
         merged: list[tuple[int, int]] = []
-        for start, end in matches:
+        for start, end in sorted(matches):
             if merged and start < merged[-1][1]:
                 merged[-1] = merged[-1][0], max(end, merged[-1][1])
             else:
@@ -132,10 +155,18 @@ class MaskedStream:
         return self._masker.mask(text)
 
 
+def is_secret_name(name: str) -> bool:
+    return bool(_SECRET_NAME.search(name)) and not _HARMLESS_NAME.search(name)
+
+
+def secret_lines(value: str) -> Iterator[str]:
+    """Yield the lines of a secret *value* that can be told from ordinary text."""
+    for line in map(str.strip, value.splitlines()):
+        if len(line) >= SECRET_CHARACTERS_MIN and not line.startswith("-----"):
+            yield line
+
+
 def _secret_values(environment: Mapping[str, str]) -> Iterator[str]:
     for name, value in environment.items():
-        if _SECRET_NAME.search(name) and not _HARMLESS_NAME.search(name):
-            for line in map(str.strip, value.splitlines()):
-                if len(line) >= SECRET_CHARACTERS_MIN and not line.startswith("-----"):
-                    yield line
-                    yield json.dumps(line)[1:-1]
+        if is_secret_name(name):
+            yield from secret_lines(value)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
@@ -21,6 +22,7 @@ from mesh.api.sdk.errors import error_of, log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
 from mesh.api.sdk.session import Caller, ConnectedSession, Session, SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
+from mesh.observe.prose import masked_arguments
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
 
@@ -50,6 +52,8 @@ class Request:
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
+        if "MESH_TASK_ID" in os.environ:
+            arguments = masked_arguments(arguments)
         self._line = json.dumps({"op": operation, "arguments": arguments, "tell": True})
         self._stream: SocketStream
         self._buffer = b""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from base64 import urlsafe_b64decode
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.sessions import MCP_VARIABLES
+from mesh.observe.masking import COPIED_VARIABLE, is_secret_name
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
@@ -27,11 +29,13 @@ _SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-s
 
 
 def _argv(launch: Launch) -> list[str]:
+    secrets = sorted(filter(is_secret_name, os.environ))
     # The sandbox blocks the node's socket, but MCP servers run outside it.
     server = {
         "command": launch.mcp_server[0],
         "args": launch.mcp_server[1:],
-        "env_vars": MCP_VARIABLES,
+        # With what it needs to mask the text that it is given.
+        "env_vars": [*MCP_VARIABLES, "MESH_TASK_ID", COPIED_VARIABLE, *secrets],
         "default_tools_approval_mode": "approve",
     }
     table = ", ".join(f"{key}={json.dumps(v, ensure_ascii=False)}" for key, v in server.items())

@@ -10,6 +10,7 @@ from attrs import frozen
 from mesh.worker.agents.verdict import Verdict, find_verdict
 from mesh.worker.plain import REASON_CHARACTERS_MAX
 from mesh.worker.protocols import Message, Outcome, Report
+from mesh.worker.shell import mask
 
 #: As `mesh ask` allows, at four bytes each.
 _QUESTION_CHARACTERS_MAX: Final = 4_000
@@ -59,6 +60,8 @@ class Work:
     has_reported: Callable[[], bool] = lambda: False
 
     def read(self, answer: str) -> Report | Incomplete:
+        # Before any of it is cut off, which could leave half of a secret.
+        answer = mask(answer)
         verdict = find_verdict(answer, WORK_WORDS)
         if verdict is not None:
             is_done = verdict.word == "DONE"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 from collections.abc import Callable, Mapping
 from string import Template
@@ -11,11 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from attrs import frozen
 
-from mesh.observe.masking import Masker
+from mesh.observe.prose import masked_json
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up
 from mesh.worker.agents.prompt import fenced, render, section
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
 from mesh.worker.protocols import Outcome, Report
+from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
     from mesh.features.tasks.breakdown import Planning
@@ -63,7 +63,8 @@ class Breakdown:
     errors_of: Callable[[str], list[str]]
 
     def read(self, answer: str) -> Report | Incomplete:
-        subtasks, rest = split_answer(Masker(os.environ).mask(answer))
+        subtasks, rest = split_answer(answer)
+        subtasks, rest = masked_json(subtasks), mask(rest)
         verdict = find_verdict(rest, WORK_WORDS)
         if verdict is not None and verdict.word != WORK_WORDS[0]:
             return given_up(verdict)

@@ -10,6 +10,7 @@ from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.task_branch import one_line
 from mesh.worker.inert_text import inert
+from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
     from mesh.features.landing.credits import Credits
@@ -29,7 +30,7 @@ def publishes_output(repository: Repository) -> bool:
 
 
 def summary_text(credits_: Credits) -> str:
-    summary = credits_["summary"] or ""
+    summary = mask(credits_["summary"] or "")
     is_long = len(summary) > SUMMARY_CHARACTERS_MAX
     return _harmless(summary[:SUMMARY_CHARACTERS_MAX] + "…" * is_long)
 

@@ -13,11 +13,16 @@ import json
 import os
 import re
 import shutil
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from mesh.observe import masking
+from mesh.worker import confinement
+from mesh.worker.file_secrets import secrets_in, without_forge_tokens
 from mesh.worker.git.process import MECHANICAL
+from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 
 #: `git config --add mesh.copy PATH` names further files.
@@ -45,6 +50,7 @@ _HOOK_FILES: Final = (
 )
 _MANIFEST: Final = "mesh-copies.json"
 _IGNORE: Final = "mesh-ignore"
+_SECRETS: Final = "mesh-secrets"
 _ORIGINALS: Final = "mesh-originals"
 
 
@@ -75,6 +81,38 @@ def copy_in(worktree: Worktree) -> None:
         for copy in (directory / _ORIGINALS / name, worktree.folder / name):
             copy.parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(top / name, copy)
+            if name in SETTINGS and confinement.is_confined():
+                _remove_forge_tokens(copy)
+    secrets = learn_secrets(worktree.repository, [*untracked, *tracked])
+    (directory / _SECRETS).touch(0o600)
+    (directory / _SECRETS).write_bytes("\n".join(secrets).encode())
+
+
+def _remove_forge_tokens(copy: Path) -> None:
+    if (kept := without_forge_tokens(data := copy.read_bytes())) != data:
+        copy.chmod(0o600)
+        copy.write_bytes(kept)
+
+
+def learn_secrets(repository: Repository, names: Iterable[str]) -> list[str]:
+    """
+    Mask the secrets in the checkout's files *names* from now on, and return them.
+
+    A value that the target's files contain is public, and often a common word such as `postgres`.
+    """
+    # Instructions are prose, in which a colon assigns nothing.
+    paths = (repository.top / name for name in names if not name.endswith(".md"))
+    values = sorted({value for path in paths for value in secrets_in(path)})
+    if not masking.COPIED.issuperset(values):
+        via = ["origin", *repository.setting("mesh.via")][-1]
+        places = (f"refs/remotes/{via}", "refs/heads")
+        tips = (f"{at}/{name}" for name in repository.setting("mesh.target")[-1:] for at in places)
+        tip = next(filter(None, map(repository.resolve, tips)), "HEAD")
+        search = ("grep", "--no-color", "-FIho", "-f", "-", tip, "--")
+        public = repository.git.run(*search, stdin="\n".join(values)).output
+        values = [value for value in values if value not in public]
+        masking.COPIED.update(values)
+    return values
 
 
 def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:
@@ -82,6 +120,7 @@ def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:
     repository = worktree.repository
     inside = os.path.relpath(repository.top / hooks, repository.top)
     named = [*repository.setting("mesh.copy"), *[inside] * (inside != ".")]
+    learn_secrets(repository, repository.setting("mesh.copy"))
     literal = [f":(literal){name}" for name in named if _is_inside(worktree.folder, name)]
     for name in repository.git.paths("ls-files", "--others", "--", *_HOOK_FILES, *literal):
         source, copy = repository.top / name, worktree.folder / name
@@ -97,7 +136,7 @@ def environment(worktree: Worktree) -> dict[str, str]:
     Return environment variables that make git ignore the files that `copy_in` added.
 
     Those files are copies from the user's checkout and may contain secrets, so they must not be
-    committed. The variables also apply to the agent's own git commands.
+    committed. The variables also apply to the agent's own git commands, and let `mesh` mask them.
     """
     directory = worktree.git_directory()
     if directory is None or not (directory / _IGNORE).exists():
@@ -106,7 +145,10 @@ def environment(worktree: Worktree) -> dict[str, str]:
     # rules out GIT_CONFIG_KEY_0.
     setting = f"core.excludesFile={directory / _IGNORE}".replace("'", "'\\''")
     inherited = os.environ.get("GIT_CONFIG_PARAMETERS", "")
-    return {"GIT_CONFIG_PARAMETERS": f"{inherited} '{setting}'".strip()}
+    return {
+        "GIT_CONFIG_PARAMETERS": f"{inherited} '{setting}'".strip(),
+        masking.COPIED_VARIABLE: str(directory / _SECRETS),
+    }
 
 
 def remove_copies(worktree: Worktree) -> list[Path]:
@@ -134,7 +176,8 @@ def remove_copies(worktree: Worktree) -> list[Path]:
         worktree.git.run("update-index", "--no-skip-worktree", "--", *tracked)
         worktree.git.run(*MECHANICAL, "checkout", "--", *tracked)
     (directory / _MANIFEST).unlink()
-    (directory / _IGNORE).unlink(missing_ok=True)
+    for name in (_IGNORE, _SECRETS):
+        (directory / name).unlink(missing_ok=True)
     shutil.rmtree(directory / _ORIGINALS, ignore_errors=True)
     return edited
 

@@ -22,6 +22,7 @@ from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.git.worktree import name_files as name_files  # noqa: PLC0414 - re-exported
+from mesh.worker.shell import mask
 
 #: `CONTINUED/BRANCH` is the earlier work that the branch was last built from. Having been replayed
 #: or rebased, the branch may replace that work on the server.
@@ -30,7 +31,7 @@ CONTINUED: Final = "refs/mesh/continued"
 
 def one_line(title: str) -> str:
     """Make a title safe for a commit subject, where a line break could forge a trailer."""
-    return " ".join("".join(c if c.isprintable() else " " for c in title).split())[:200]
+    return " ".join("".join(c if c.isprintable() else " " for c in mask(title)).split())[:200]
 
 
 @frozen

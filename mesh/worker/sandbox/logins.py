@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import re
-import shutil
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -14,6 +13,7 @@ from urllib.parse import urlsplit
 
 from attrs import frozen
 
+from mesh.worker.file_secrets import without_forge_tokens
 from mesh.worker.sandbox.hosts import Host, parse_rules
 
 _URL_VARIABLE: Final = re.compile(
@@ -31,12 +31,14 @@ class Renewal:
     Attributes:
         expiry_s: Returns when a login's access token expires, in Unix seconds; None if it has none.
         answer: For a program that serves requests: the output after which *stdin* may be closed.
+        version_min: An older program would lose the login.
     """
 
     argv: tuple[str, ...]
     expiry_s: Callable[[Document], float | None]
     stdin: bytes = b""
     answer: bytes = b""
+    version_min: str = ""
 
 
 @frozen
@@ -68,6 +70,7 @@ class Login:
         excerpts: JSON files of which the agent gets only the named keys.
         lack: Given this login and the variables that are passed, returns what the agent will miss
             in a sandbox, with the remedy; None if nothing.
+        fixed: Variables to set, which turn off the account's connected apps.
     """
 
     hosts: tuple[str, ...] = ()
@@ -77,6 +80,7 @@ class Login:
     folder: tuple[str, str] = ("", "")
     excerpts: tuple[tuple[str, tuple[str, ...]], ...] = ()
     lack: Callable[[Login, Mapping[str, str]], str | None] = lambda *_: None
+    fixed: tuple[tuple[str, str], ...] = ()
 
     def rules(self) -> tuple[Host, ...]:
         """Return the model's hosts, including any that a variable such as `*_BASE_URL` names."""
@@ -98,15 +102,15 @@ class Login:
     def text(self, name: str) -> str:
         """Return the contents of `~/NAME`; empty if it is unreadable."""
         with suppress(OSError):
-            return self.source(name).read_text(encoding="utf-8", errors="replace")
+            return self.source(name).read_text(encoding="utf-8-sig", errors="replace")
         return ""
 
     def copy_settings(self, home: Path) -> None:
-        """Copy the agent's settings files into its private *home*."""
+        """Copy the agent's settings files into its private *home*, without forge tokens."""
         for name in self.settings:
             if self.source(name).is_file():
                 (home / name).parent.mkdir(parents=True, exist_ok=True)
-                shutil.copyfile(self.source(name), home / name)
+                (home / name).write_bytes(without_forge_tokens(self.source(name).read_bytes()))
         for name, keys in self.excerpts:
             if document := parse_document(self.text(name)):
                 excerpt = {key: document[key] for key in keys if key in document}
