@@ -106,7 +106,7 @@ class SandboxOptions:
         words: Sequence[str] = (),
         fallbacks: Sequence[str] = (),
     ) -> None:
-        """Confine a worker until the click command ends, or warn that its *agent* is unconfined."""
+        """Confine a worker until the click command ends, or else warn; and say who pays."""
         context = click.get_current_context()
         if self.is_on:
             _require_confining_node(connection)
@@ -122,6 +122,17 @@ class SandboxOptions:
                 "the agent runs unconfined, with your files, credentials and this node's key; add "
                 "--sandbox, or --no-sandbox to hide this note"
             )
+        if agent:
+            _name_payers(connection, (agent, *fallbacks))
+
+
+def _name_payers(connection: Connection, agents: Sequence[str]) -> None:
+    from mesh.worker.agents.driver import AGENTS  # noqa: PLC0415 - not for `mesh land`
+    from mesh.worker.agents.payers import who_pays  # noqa: PLC0415 - as above
+
+    for agent in agents:
+        for line in who_pays(AGENTS[agent], Path.cwd()):
+            connection.note(line)
 
 
 def _require_confining_node(connection: Connection) -> None:

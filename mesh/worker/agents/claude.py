@@ -164,13 +164,15 @@ _LOGIN: Final = Login(
     Credentials(
         ".claude/.credentials.json",
         _lent,
-        Renewal(("claude", "auth", "status"), _expiry_s),
+        # Earlier versions exit before they have saved the new token (claude-code issue 95822).
+        Renewal(("claude", "auth", "status"), _expiry_s, version_min="2.1.301"),
         keychain="Claude Code-credentials",
     ),
     below(".claude", "settings.json CLAUDE.md agents commands hooks rules skills"),
     (".claude", "CLAUDE_CONFIG_DIR"),
     ((".claude.json", ("primaryApiKey", "oauthAccount")),),
     _lack,
+    fixed=(("ENABLE_CLAUDEAI_MCP_SERVERS", "false"),),
 )
 PROFILE: Final = Profile(
     "claude",

@@ -15,7 +15,7 @@ from attrs import evolve, field, frozen
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
 from mesh.worker import confinement
-from mesh.worker.agents import claude, codex, custom, gemini, opencode
+from mesh.worker.agents import claude, codex, custom, gemini, opencode, payers
 from mesh.worker.agents.jobs import Job, Work
 from mesh.worker.agents.models import Choice, Models, Purpose, Role, own_failures
 from mesh.worker.agents.outages import Outages
@@ -92,7 +92,7 @@ class AgentDriver:
         command = Command(
             self.argv(folder, choice),
             profile.encode(job.prompt),
-            {**(session.environment if session else {}), **self._model_variable(choice)},
+            {**(session.environment if session else {}), **self._variables(choice)},
             self.stall_s,
             Resident(choice.agent, session.keeping if session else nullcontext),
         )
@@ -109,10 +109,11 @@ class AgentDriver:
             client.echo(news)
         return report
 
-    def _model_variable(self, choice: Choice) -> dict[str, str | None]:
-        """That of `--role` names no model of another agent."""
+    def _variables(self, choice: Choice) -> dict[str, str | None]:
+        unset = payers.declined(AGENTS[choice.agent], self.sessions.origin) if self.sessions else {}
+        # The variable of `--role` names no model of another agent.
         is_set = choice.model or choice.agent != self.models.agent
-        return {"MESH_MODEL": choice.model} if is_set else {}
+        return {**unset, "MESH_MODEL": choice.model} if is_set else {**unset}
 
     def _rung(self, assignment: Assignment, role: Role) -> int:
         if not self.models.has_rungs(role):

@@ -67,12 +67,16 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
             transcript.error = AgentError(message, is_of_request=message.startswith("[API Error"))
 
 
-def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
+def auth_type(login: Login) -> str | None:
     # The settings may have comments, so they are not parsed.
     chosen = re.search(
         r'"selected(?:Auth)?Type"\s*:\s*"(.*?)"', login.text(".gemini/settings.json")
     )
-    match chosen and chosen[1]:
+    return chosen[1] if chosen else None
+
+
+def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
+    match auth_type(login):
         case "gemini-api-key" if "GEMINI_API_KEY" not in f"{[*passed]}{login.text('.gemini/.env')}":
             return "the sandbox hides the key that Gemini CLI has stored; export GEMINI_API_KEY"
         case "oauth-personal" if not login.text(".gemini/oauth_creds.json"):

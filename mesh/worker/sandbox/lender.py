@@ -12,6 +12,7 @@ import fcntl
 import json
 import math
 import os
+import re
 import secrets
 import subprocess
 import sys
@@ -98,6 +99,30 @@ class Lender:
             self.clock.sleep(_POLL_S)
         return not is_same
 
+    def lack(self) -> str | None:
+        """Return why the stored login will not be renewed, with the remedy; None if it will."""
+        renewal = self.credentials.renewal
+        if renewal is None or not renewal.version_min or self._expiry_s() is None:
+            return None
+        program, needed = renewal.argv[0], renewal.version_min
+        try:
+            output = subprocess.check_output(  # noqa: S603 - the profile's fixed program
+                (program, "--version"),
+                stdin=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+                cwd="/",
+                timeout=_RENEW_S_MAX,
+            )
+        except (OSError, subprocess.SubprocessError):
+            output = b""
+        found = re.search(r"\d+(\.\d+)+", os.fsdecode(output))
+        if found and [*map(int, found[0].split("."))] >= [*map(int, needed.split("."))]:
+            return None
+        return (
+            f"{program} {found[0] if found else 'of an unknown version'} could lose your login "
+            f"while renewing it, so work pauses when that expires; update it to {needed} or later"
+        )
+
     def _lent(self) -> Document | None:
         stored = self._stored()
         return None if stored is None else self.credentials.lent(stored)
@@ -105,20 +130,10 @@ class Lender:
     def _stored(self) -> Document | None:
         if self.has_keychain and self.credentials.keychain:
             if self.clock.now() >= self._kept[1] + _KEYCHAIN_S:
-                self._kept = self._from_keychain(), self.clock.now()
+                self._kept = _from_keychain(self.login, self.credentials.keychain), self.clock.now()
             if (kept := self._kept[0]) is not None:
                 return kept
         return parse_document(self.login.text(self.credentials.name))
-
-    def _from_keychain(self) -> Document | None:
-        service = self.credentials.keychain
-        if moved := os.environ.get(self.login.folder[1]):
-            service += f"-{sha256(os.fsencode(moved)).hexdigest()[:8]}"
-        argv = ("security", "find-generic-password", "-s", service, "-w")
-        with suppress(OSError, subprocess.SubprocessError):
-            found = subprocess.run(argv, capture_output=True, timeout=_KEYCHAIN_S_MAX, check=True)  # noqa: S603
-            return parse_document(found.stdout)
-        return None
 
     def _expiry_s(self) -> float | None:
         renewal = self.credentials.renewal
@@ -136,7 +151,8 @@ class Lender:
             if self._is_due():
                 # If this fails, the agent reports its expired login in its own words.
                 with suppress(OSError):
-                    self._run(renewal)
+                    if self.lack() is None:
+                        self._run(renewal)
                 self._kept = None, -math.inf
                 self._retry_at_s = self.clock.now() + RETRY_S
 
@@ -164,6 +180,25 @@ class Lender:
                     process.stdin.close()
                 self.clock.sleep(_POLL_S)
             process.kill()
+
+
+def stored_login(login: Login) -> Document:
+    """Return what the agent has stored; empty if it is not logged in."""
+    if (credentials := login.credentials) is None:
+        return {}
+    service = credentials.keychain if sys.platform == "darwin" else ""
+    kept = _from_keychain(login, service) if service else None
+    return kept or parse_document(login.text(credentials.name)) or {}
+
+
+def _from_keychain(login: Login, service: str) -> Document | None:
+    if moved := os.environ.get(login.folder[1]):
+        service += f"-{sha256(os.fsencode(moved)).hexdigest()[:8]}"
+    argv = ("security", "find-generic-password", "-s", service, "-w")
+    with suppress(OSError, subprocess.SubprocessError):
+        found = subprocess.run(argv, capture_output=True, timeout=_KEYCHAIN_S_MAX, check=True)  # noqa: S603
+        return parse_document(found.stdout)
+    return None
 
 
 @contextmanager

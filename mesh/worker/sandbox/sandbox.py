@@ -148,7 +148,8 @@ class Sandbox(Confinement, ABC):
         """Return what the agents will miss of their logins, with remedies; None if nothing."""
         policies = map(self.policy.for_agent, (None, *self.policy.other_logins))
         lacks = (p.login.lack(p.login, p.environment(os.environ, is_agent=True)) for p in policies)
-        return "\n".join(filter(None, lacks)) or None
+        renewals = (lender.lack() for lender in self._lenders.values())
+        return "\n".join(filter(None, (*lacks, *renewals))) or None
 
     def _make_folder(self) -> None:
         # Not TMPDIR, which may be too long for the path of a socket.
@@ -235,7 +236,7 @@ class Sandbox(Confinement, ABC):
         passed = room.policy.environment(full, is_agent=room.seat is not None)
         if STATE_VARIABLE in passed:
             passed[STATE_VARIABLE] = str(self._home_inside(room) / STATE_FOLDER)
-        return {**passed, INSIDE: "1"}
+        return {**dict(room.policy.login.fixed if room.seat else ()), **passed, INSIDE: "1"}
 
     def _home_inside(self, room: Room) -> Path:
         """Return the path at which a command finds its private home."""

@@ -44,8 +44,9 @@ def home(tmp_path, monkeypatch):
     return tmp_path
 
 
-def program(home, name, script):
-    write(home / "bin" / name, f"#!/bin/sh\n{script}")
+def program(home, name, script, version="2.1.301"):
+    tell = f'[ "$1" = --version ] && exec echo "{version} (Claude Code)"'
+    write(home / "bin" / name, f"#!/bin/sh\n{tell}\n{script}")
     (home / "bin" / name).chmod(0o755)
 
 
@@ -75,6 +76,15 @@ def test_a_failed_renewal_is_not_repeated_at_once_and_loses_nothing(home):
             (home / name / STORE).write_text("{}")
     assert (home / "renewals").read_text() == "\n"
     assert (home / STORE).read_text() == before
+
+
+@pytest.mark.parametrize("version", ["2.1.286", "2.1.99", "unknown"])
+def test_a_version_that_may_lose_the_login_renews_nothing(home, version):
+    write(home / STORE, before := stored("old", -1))
+    program(home, "claude", f"rm ~/{STORE}", version)
+    with lender().lending(home / "cell"):
+        assert (home / STORE).read_text() == before
+    assert version in lender().lack()
 
 
 def test_the_copy_follows_the_users_login_but_no_link(home, monkeypatch):
