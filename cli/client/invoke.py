@@ -190,6 +190,11 @@ def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
 def _call_once(app: App, operation: Operation, args: dict[str, Any]) -> Any:
     def call(args: dict[str, Any]) -> Any:
         name = operation.sent_as or operation.name
+        if "attach" in args:
+            from cli.client.transfers import absolute, transfer  # noqa: PLC0415 - only with files
+
+            paths = list(map(absolute, args["attach"]))
+            return transfer(app, name, {**args, "attach": paths}, is_write=True)
         return app.call(name, args, is_write=operation.effect == "write")
 
     if not is_person(app.session):

@@ -228,6 +228,7 @@ class CreateArgs(TypedDict):
     after: tuple[str, ...]
     key: str | None
     acceptance: tuple[str, ...]
+    attach: tuple[str, ...]
     follow_up: bool
     breakdown: bool
     judge: bool
@@ -396,6 +397,21 @@ class FileListArgs(TypedDict):
 
 class FilePinArgs(TypedDict):
     file: str
+
+
+class FileReadArgs(TypedDict):
+    file: str
+    offset: int
+
+
+class FileSendArgs(TypedDict):
+    node: str
+    name: str
+    content: str
+    role: str
+    media_type: str | None
+    meta: tuple[tuple[str, Any], ...]
+    pin: bool
 
 
 class FileShowArgs(TypedDict):

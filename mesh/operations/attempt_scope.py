@@ -35,15 +35,14 @@ if TYPE_CHECKING:
 _MEMORY_FOLDER: Final = "memory"
 #: Operations that write nothing themselves, although they are not plain reads of a subtree.
 _READS: Final = frozenset({"mcp", "hook", "watch"})
+_UPLOADS: Final = frozenset({"file_upload", "file_send"})
 #: Operations whose `node` must be the task itself.
-_ON_TASK: Final = frozenset(
-    {"claim", "progress", "done", "fail", "release", "ask", "file_upload", "gate_check"}
-)
+_ON_TASK: Final = _UPLOADS | {"claim", "progress", "done", "fail", "release", "ask", "gate_check"}
 #: Operations that can write any field, and are therefore judged by their writes.
 _EDITS: Final = frozenset({"create", "update", "edit", "comment", "dep_add"})
 _MEMORY: Final = frozenset({"remember", "decide", "error_add"})
-#: Arguments that would claim other work, skip a rule, or speak for the worker.
-_FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force")
+#: Arguments that would claim other work, skip a rule, speak for the worker, or name a path.
+_FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force", "attach")
 #: The roles of files that count as evidence because the worker's session attached them.
 _EVIDENCE: Final = ("patch", "check", "log")
 #: The instructions of the task itself stay as they were, because its review relies on them.
@@ -107,7 +106,7 @@ def confined_arguments(
             "a confined command cannot supersede a decision",
             hint="propose the change to a person: mesh ask",
         )
-    if name == "file_upload" and args["role"] in _EVIDENCE:
+    if name in _UPLOADS and args["role"] in _EVIDENCE:
         raise _denied(f"attach a file with the role {args['role']}")
     if name in _ON_TASK:
         named = args["node"] if isinstance(args["node"], tuple) else (args["node"],)

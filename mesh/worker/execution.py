@@ -22,6 +22,7 @@ from mesh.core.workers import ClaimState
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
+from mesh.worker.attachments import Copies
 from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
 from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
@@ -229,10 +230,11 @@ class Execution:
         environment = self._environment(command, checkout)
         self._masker = Masker({**os.environ, **environment})
         self._attempt.stall_s = command.stall_s
-        self._handle(Output())
         streams = {name: MaskedStream(self._masker) for name in ("stdout", "stderr")}
         path = log_path(self.connection.home.path, assignment.task["id"], assignment.attempt)
-        with closing(LogWriter(path)) as log:
+        with closing(LogWriter(path)) as log, closing(self._copies(checkout)) as copies:
+            copies.provide(command)
+            self._handle(Output())
 
             def on_output(stream: Stream, text: str) -> None:
                 if text:
@@ -251,11 +253,22 @@ class Execution:
                     self._steering.record()
                 exit_code = self._run_command(command, checkout, environment, on_output)
                 while (follow_up := self._follow_up(run, exit_code)) is not None:
+                    try:
+                        copies.provide(follow_up)
+                    except Abort as abort:
+                        # The turns so far still have their usage to record.
+                        self._handle(Aborted(abort.report))
+                        break
                     exit_code = self._run_command(follow_up, checkout, environment, on_output)
             last_line = streams["stdout"].flush()
             self._note_progress(last_line)
             log.write(last_line + streams["stderr"].flush())
         self._handle(Exited(run.finish(exit_code), by_signal=exit_code < 0))
+
+    def _copies(self, checkout: Checkout) -> Copies:
+        task: Mapping[str, Any] = self.assignment.task
+        is_review = self.toolkit.workspace.task_filter.get("checks")
+        return Copies(self.assignment, task["parent" if is_review else "id"], checkout.folder)
 
     def _follow_up(self, run: Run, exit_code: int) -> Command | None:
         """Return the run's next command, unless the outcome of the attempt is already decided."""

@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from attrs import define, evolve, field
 
 from mesh.core.errors import MeshError, NotFound
+from mesh.worker.attachments import prompt_lines
 from mesh.worker.outcome_sender import note_call
+from mesh.worker.plain import brief_of
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 
 if TYPE_CHECKING:
@@ -99,7 +101,12 @@ class Steering:
         self._seen.update(one["key"] for one in news)
         self.turns_left -= 1
         opening = f"{_OPENING} {_INTERRUPTED}" if was_interrupted else _OPENING
-        return "\n\n".join((opening, *_sections(news, latest["fields"]), _CLOSING))
+        sections = list(_sections(news, latest["fields"]))
+        # A message may be about a file that was added to the goal.
+        with suppress(MeshError):
+            if files := prompt_lines(self.assignment.task, brief_of(self.assignment)):
+                sections += ("## Attached files", "\n".join(files))
+        return "\n\n".join((opening, *sections, _CLOSING))
 
     def record(self) -> None:
         """Tell the mesh what the agent is given. The attempt's last record makes up for a loss."""

@@ -29,6 +29,9 @@ META: Final = "_meta"
 PINNED: Final = "_pinned"
 DELETED: Final = "_deleted"
 EXECUTABLE: Final = "_executable"
+FROM_AGENT: Final = "_from_agent"
+#: A task's log, in the comment namespace, of the files that people have added since its creation.
+ADDED: Final = "_added_files"
 #: The set of nodes that have confirmed a copy. It is in the comment namespace, so that a member
 #: can keep copies without the permission to edit.
 COPIES: Final = "_copies"

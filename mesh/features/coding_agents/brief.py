@@ -12,6 +12,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from mesh.features.agents.attempt_notes import cut, notes_of, summary_of
 from mesh.features.agents.claim_views import current_delivery, result_summary
+from mesh.features.coding_agents.attachments import Attachment, attachments_of
 from mesh.features.coding_agents.goal_context import GoalContext, goal_context
 from mesh.features.memory.handlers import FOLDER, RememberedView, known_fixes, remembered_view
 from mesh.features.memory.index import knowledge_index
@@ -94,6 +95,7 @@ class Brief(TaskHistory):
     work_log: list[LogEntry]
     goal: GoalContext | None
     gates: list[NamedGate]
+    attachments: list[Attachment]
 
 
 async def brief(context: Context, args: BriefArgs) -> Brief:
@@ -129,6 +131,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         "planning": planning_of(context, task_id),
         "work_log": entries,
         "goal": goal,
+        "attachments": attachments_of(context, task_id, trusts),
         "gates": [
             {"name": gate.name, **gate.rules}
             for gate in gates_of(context, task_id)

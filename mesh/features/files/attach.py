@@ -8,8 +8,8 @@ import mimetypes
 import os
 import re
 import stat
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, closing
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -22,14 +22,14 @@ from capability.ops import NS_COMMENT, NS_PLAIN
 from capability.values import TAG_ATTACHMENT, TAG_PAIRS, Value
 from crdt.classes import field, frozen
 from crdt.hlc import milliseconds
-from mesh.core.errors import LocalError, NotFound, Precondition, UsageError
+from mesh.core.errors import Denied, LocalError, NotFound, Precondition, UsageError
 from mesh.core.file_names import NAME_BYTES_MAX
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage, format_size
 from mesh.features.files.views import FileView, file_view
 from mesh.node.node import Node
-from mesh.operations.args import AttachArgs, FileUploadArgs
+from mesh.operations.args import AttachArgs, FileSendArgs, FileUploadArgs
 from mesh.operations.context import Context
 from mesh.storage.blobs import BLOCK_BYTES, BlobWriter
 from mesh.worknode import files
@@ -39,6 +39,8 @@ from mesh.worknode.text import id_text
 
 #: All keys and values of a file's metadata together.
 META_BYTES_MAX: Final = 8 * 1024
+#: The files of a new item, whose records must fit in one entry with it.
+CREATED_FILES_MAX: Final = 50
 MEDIA_TYPE_DEFAULT: Final = "application/octet-stream"
 #: Among more children than this, an earlier attachment is looked up by its hash.
 _SIBLINGS_READ_MAX: Final = 32
@@ -115,7 +117,38 @@ async def attach(context: Context, args: AttachArgs) -> list[FileView]:
     return [file_view(context, record) for record in records]
 
 
-async def upload(context: Context, args: FileUploadArgs) -> FileView:
+async def create_with_files(
+    context: Context, owner: WorknodeId, writes: Sequence[Write], paths: Sequence[str]
+) -> None:
+    """Submit the *writes* that create *owner* in one entry with its files, or nothing at all."""
+    if context.token is not None and "all" not in context.token.may:
+        raise Denied(
+            f"the token {context.token.name!r} cannot read files on the node's machine",
+            hint="upload a file with POST /v1/files",
+        )
+    unique = list(dict.fromkeys(map(Path, paths)))
+    if len(unique) > CREATED_FILES_MAX:
+        raise UsageError(
+            f"{len(unique)} files are more than the limit of {CREATED_FILES_MAX}",
+            hint="pack them first, e.g. with tar",
+        )
+    storage, batch, writers = FileStorage.of(context.node), list(writes), []
+    async with AsyncExitStack() as opened:
+        for path in unique:
+            status = await trio.to_thread.run_sync(_status_of, path)
+            new = NewFile(owner, path.name, is_executable=bool(status.st_mode & stat.S_IXUSR))
+            size = status.st_size
+            writers.append(await opened.enter_async_context(open_writer(storage, new.name, size)))
+            await _copy(context, new, path, size, writers[-1])
+            batch += record_writes(context.node, new, writers[-1].digest, writers[-1].size)[1]
+        # If the entry is refused, housekeeping removes the blobs, which then have no record.
+        async with storage.lock:
+            for writer in writers:
+                await storage.run(writer.commit)
+            await context.submit(batch)
+
+
+async def upload(context: Context, args: FileUploadArgs | FileSendArgs) -> FileView:
     """Attach a small file to a task or other item; its content is a base64 argument."""
     try:
         content = base64.b64decode(args["content"], validate=True)
@@ -156,10 +189,14 @@ async def attach_path(context: Context, new: NewFile, path: Path, size: int) -> 
     """Copy the first *size* bytes of a local file into the blob store and attach them."""
     storage = FileStorage.of(context.node)
     async with open_writer(storage, new.name, size) as writer:
-        with await trio.to_thread.run_sync(_open, path) as source:
-            while await storage.run(_copy_some, source, writer, size):
-                await context.emit({"name": new.name, "bytes": writer.size, "size": size})
+        await _copy(context, new, path, size, writer)
         return await _publish(context, new, writer.digest, writer.size, writer.commit)
+
+
+async def _copy(context: Context, new: NewFile, path: Path, size: int, writer: BlobWriter) -> None:
+    with await trio.to_thread.run_sync(_open, path) as source:
+        while await FileStorage.of(context.node).run(_copy_some, source, writer, size):
+            await context.emit({"name": new.name, "bytes": writer.size, "size": size})
 
 
 @asynccontextmanager

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TypedDict
+import base64
+from typing import Final, TypedDict
 
 from capability.ops import NS_PLAIN
 from capability.values import Value
@@ -19,6 +20,7 @@ from mesh.operations.args import (
     FileKeepArgs,
     FileListArgs,
     FilePinArgs,
+    FileReadArgs,
     FileShowArgs,
     FileUnpinArgs,
 )
@@ -27,6 +29,14 @@ from mesh.worknode.files import DELETED, PINNED, files_of
 from mesh.worknode.names import path_of
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text, parse_duration
+
+_PART_BYTES: Final = 1024 * 1024
+
+
+class FilePart(FileView):
+    """A file, and a part of its content in base64."""
+
+    content: str
 
 
 class SavedFile(FileView):
@@ -55,6 +65,20 @@ async def show(context: Context, args: FileShowArgs) -> FileView:
     if args["fetch"]:
         await ensure_local(context, record)
     return file_view(context, record)
+
+
+async def read(context: Context, args: FileReadArgs) -> FilePart:
+    record, storage = (await find_files(context, args["file"]))[0], FileStorage.of(context.node)
+    # This hashes the whole file, so later parts go without.
+    if not (args["offset"] and is_live(context.node, record) and storage.blobs.has(record.digest)):
+        await ensure_local(context, record)
+
+    def part() -> str:
+        with storage.blobs.path(record.digest).open("rb") as file:
+            file.seek(args["offset"])
+            return base64.b64encode(file.read(_PART_BYTES)).decode()
+
+    return {**file_view(context, record), "content": await storage.run(part)}
 
 
 async def get(context: Context, args: FileGetArgs) -> SavedFile:

@@ -41,7 +41,7 @@ State = Literal["seen", "pending", "left_out", "missed", "late"]
 
 class CorrectionView(TypedDict):
     """
-    A person's `message`, `comment` or `edit`, and whether the task's agent has it.
+    A person's `message`, `comment`, `edit` or `file`, and whether the task's agent has it.
 
     Attributes:
         state: `pending` until a run has `seen` it. It is `left_out` by `--trust`, or `missed` by

@@ -14,11 +14,13 @@ from typing import Final
 from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.workers import is_job_session
-from mesh.core.writes import Append, SetRegister, Write
+from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.authority import AGENT_PROGRAMS, is_agent, is_restricted_to_fields
 from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
 from mesh.operations.context import Context
+from mesh.worknode import files
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.text import Json, from_json, to_json
@@ -31,6 +33,7 @@ TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes"
 #: A larger batch is an import's, and may have no room for marks.
 _WRITES_MAX: Final = 64
 _COMMENTING: Final = frozenset({"comment", "update", "edit"})
+_ATTACHING: Final = frozenset({"attach", "file_upload", "file_send"})
 _AGENT_NAME: Final = re.compile(rf"(\S+ )?({'|'.join(AGENT_PROGRAMS)})\S* \S+ at ")
 
 
@@ -65,7 +68,7 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     if len(writes) > _WRITES_MAX:
         return ()
     edits: dict[WorknodeId, list[SetRegister]] = {}
-    marks: list[Write] = []
+    marks = _file_marks(context, writes) if context.operation in _ATTACHING else []
     for write in writes:
         match write:
             case SetRegister(name=name) if name in TEXTS and write.ns == NS_PLAIN:
@@ -82,6 +85,25 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
         is_person = bool(new) and speaks_for_person(context, task)
         marks.append(_mark(context, changes[0], new, is_person=is_person))
     return () if marks and is_restricted_to_fields(context) else marks
+
+
+def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:
+    """Mark a new file as an agent's, or as a person's correction of its task."""
+    replica, fields = context.node.replica, {w.name: w for w in writes if type(w) is SetRegister}
+    task = next((write.parent for write in writes if isinstance(write, Create)), None)
+    if task is None or (files.ROLE in fields and fields[files.ROLE].value in files.INTERNAL_ROLES):
+        return []
+    if is_job_session(context.session):
+        return [SetRegister(fields["title"].node, NS_PLAIN, files.FROM_AGENT, True)]
+    if not _is_open_task(context, task) or not speaks_for_person(context, task):
+        return []
+    # `mesh attach` names no session, so any holder but a worker may be the caller.
+    if claim := replica.store.task_state(task).holder:
+        agent = agent_of(replica, replica.author_of(claim.at), claim.session)
+        if not is_job_session(session_name(replica, agent)):
+            return []
+    mark = {"name": fields["title"].value, "by": caller_name(context)}
+    return [Append(task, NS_COMMENT, files.ADDED, from_json(mark))]
 
 
 def _is_open_task(context: Context, item: WorknodeId) -> bool:

@@ -1,7 +1,7 @@
 """
 The version of a task's instructions: people's corrections, and which of them each run has seen.
 
-A *correction* is a person's message, comment or edit. A version is a set of their keys and not a
+A *correction* is a person's message, comment, edit or file. A version is a set of their keys, not a
 time, since a correction from across a partition may be older than the run that has missed it.
 """
 
@@ -28,6 +28,7 @@ from mesh.features.policy.edits import (
     is_persons_name,
 )
 from mesh.replica.replica import Replica
+from mesh.worknode.files import ADDED
 from mesh.worknode.reading import log, read_fields
 from mesh.worknode.record import Worknode
 from mesh.worknode.task_messages import task_messages
@@ -48,7 +49,7 @@ class Correction(NamedTuple):
 
     Attributes:
         by: The person's name; empty if only the machine is known.
-        text: That of a message or comment. An edit has `fields` instead.
+        text: That of a message or comment, or a file's name. An edit has `fields` instead.
         is_now: It was sent with `--now`.
         was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
         is_read: Someone has marked the message as read.
@@ -57,7 +58,7 @@ class Correction(NamedTuple):
 
     hlc: int
     signer: NodeKey
-    kind: Literal["message", "comment", "edit"]
+    kind: Literal["message", "comment", "edit", "file"]
     by: str
     text: str = ""
     fields: tuple[str, ...] = ()
@@ -95,6 +96,10 @@ def corrections_of(replica: Replica, task: WorknodeId) -> list[Correction]:
     if record is None:
         return []
     found = [*_messages(replica, task), *_comments(replica, record), *_edits(replica, record)]
+    found += (
+        Correction(hlc, replica.author_of(at), "file", str(mark.get("by")), str(mark.get("name")))
+        for at, hlc, mark in _mappings(record, NS_COMMENT, ADDED)
+    )
     return sorted(found)[-CORRECTIONS_MAX:]
 
 

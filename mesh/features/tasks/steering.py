@@ -67,7 +67,7 @@ async def instructions(context: Context, args: WorkerInstructionsArgs) -> Instru
     def is_trusted(one: Correction) -> bool:
         if one.kind == "edit":
             return set(fields).issuperset(one.fields)
-        return trusts(one.signer) if one.kind == "message" else one[:2] not in comments
+        return one[:2] not in comments if one.kind == "comment" else trusts(one.signer)
 
     corrections, reader = corrections_of(replica, task), read_fields(replica, task)
     return {

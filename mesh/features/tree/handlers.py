@@ -16,11 +16,18 @@ from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.agent_sessions import SessionView, session_views
 from mesh.features.agents.assignment import name_of
-from mesh.features.agents.claim_views import WorkView, describe_obstacle, work_view
+from mesh.features.agents.claim_views import (
+    WorkView,
+    current_delivery,
+    describe_obstacle,
+    work_view,
+)
 from mesh.features.agents.live_record import with_live_fields
 from mesh.features.agents.usage import took_s
+from mesh.features.files.attach import create_with_files
 from mesh.features.files.views import FileView, file_view
 from mesh.features.memory.handlers import comment_on
+from mesh.features.policy.edits import speaks_for_person
 from mesh.features.policy.quotas import check_quota
 from mesh.features.query.durations import expected_s
 from mesh.features.query.listing import parse_context
@@ -54,6 +61,7 @@ from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
 from mesh.worknode.text import id_text, node_of, to_json
 from mesh.worknode.text_versions import VERSION_CELLS
@@ -144,11 +152,16 @@ async def create(context: Context, args: CreateArgs) -> Created:
     if not existed:
         check_quota(context, parent, args["kind"])
         reject_dependency_cycles(context, composed.writes, parent)
-        await _submit_if_any(context, writes)
+        if args["attach"]:
+            await create_with_files(context, composed.node, writes, args["attach"])
+        else:
+            await _submit_if_any(context, writes)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
         else:
             _warn_if_hidden(context, composed.node)
+    elif args["attach"]:
+        context.warn("the item exists, so nothing was attached; to add files: mesh attach")
     return {**context.response(composed.node), "existed": existed}
 
 
@@ -343,7 +356,24 @@ async def comment(context: Context, args: CommentArgs) -> WorknodeSummary:
     if not text.strip():
         raise UsageError("the comment is empty", hint="pass it as an argument, or with --file PATH")
     await _submit_if_any(context, [comment_on(context, worknode_id, text)])
+    _warn_if_unread(context, worknode_id)
     return context.response(worknode_id)
+
+
+def _warn_if_unread(context: Context, task: WorknodeId) -> None:
+    """Tell a person who comments on finished work how to have it changed."""
+    node, short = context.node, short_id(context.node.replica, task)
+    stage = node.tasks.stage(task, node.now().wall_ms)
+    if stage in {Stage.DONE, Stage.CANCELLED}:
+        state, command = stage.value, f"mesh reopen {short}"
+    elif stage in {Stage.REVIEW, Stage.LANDING} and current_delivery(node.replica, task):
+        state, command = "delivered", f"mesh tell {short} TEXT --now"
+        if read_fields(node.replica, task).register(NS_PLAIN, BREAKDOWN):
+            return  # Its subtasks' agents read it.
+    else:
+        return
+    if speaks_for_person(context, task):
+        context.warn(f"{short} is {state}, so no agent acts on this; to change the work: {command}")
 
 
 async def move(context: Context, args: MoveArgs) -> WorknodeSummary:

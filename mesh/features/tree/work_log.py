@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Container, Iterator
+from itertools import accumulate
 from typing import Final, Literal, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
@@ -24,10 +25,12 @@ from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.task_state import is_ok
 from mesh.worknode.text import iso, to_json
 
-#: Of one entry, which holds all the findings of a review, and of the whole log. Guesses.
+#: Of one entry, which holds all the findings of a review, and of all agents' entries. Guesses.
 ENTRY_CHARACTERS_MAX: Final = 8_000
 LOG_CHARACTERS_MAX: Final = 64_000
 ENTRIES_MAX: Final = 100
+#: People's entries are never cut. This holds the 500 corrections that count, at their longest.
+SAID_CHARACTERS_MAX: Final = 500 * 64 * 1024
 #: An agent is named by its program and its process or session, and a person by a user name alone.
 _AGENT: Final = re.compile(r"\S+ \S+ at ")
 _REJECTION: Final = re.compile(r"Rejected by ([^\n]{1,300}):\n")
@@ -202,13 +205,14 @@ def _merged(facts: list[_Fact]) -> list[LogEntry]:
     for index, fact in enumerate(facts):
         key = index if fact.kind in {"question", "answer"} else (fact.kind, fact.text)
         earlier = entries.pop(key, None)
+        is_agent, text = fact.is_agent and (not earlier or earlier["is_agent"]), fact.text.strip()
         entries[key] = {
             "kind": fact.kind,
             "runs": sorted({*(earlier["runs"] if earlier else ()), *filter(None, [fact.run])}),
             "by": fact.by,
-            "is_agent": fact.is_agent and (earlier is None or earlier["is_agent"]),
+            "is_agent": is_agent,
             "at": iso(milliseconds(fact.hlc)),
-            "text": cut(fact.text.strip(), ENTRY_CHARACTERS_MAX),
+            "text": cut(text, ENTRY_CHARACTERS_MAX) if is_agent else text,
         }
         if fact.is_inherited:
             entries[key]["is_inherited"] = True
@@ -216,17 +220,17 @@ def _merged(facts: list[_Fact]) -> list[LogEntry]:
 
 
 def _limited(entries: list[LogEntry]) -> list[LogEntry]:
-    """Keep the last entry, people's text, the first summary and then the latest of the rest."""
+    """Keep people's text and, of agents', the last entry, the first summary and the latest."""
     first = next((n for n, entry in enumerate(entries) if entry["kind"] == "summary"), None)
     last = len(entries) - 1
-    ranks = sorted(
-        range(len(entries)), key=lambda n: (n != last, entries[n]["is_agent"], n != first, -n)
-    )
-    kept, room = [], LOG_CHARACTERS_MAX
-    for index in ranks[:ENTRIES_MAX]:
-        if (room := room - len(entries[index]["text"])) < 0:
-            break
-        kept.append(index)
+    ranks = sorted(range(len(entries)), key=lambda n: (n != last, n != first, -n))
+
+    def fitting(indexes: list[int], room: int) -> list[int]:
+        sizes = accumulate(len(entries[index]["text"]) for index in indexes)
+        return [index for index, size in zip(indexes, sizes, strict=True) if size <= room]
+
+    kept = fitting([n for n in ranks if entries[n]["is_agent"]][:ENTRIES_MAX], LOG_CHARACTERS_MAX)
+    kept += fitting([n for n in ranks if not entries[n]["is_agent"]], SAID_CHARACTERS_MAX)
     return [entries[index] for index in sorted(kept)]
 
 

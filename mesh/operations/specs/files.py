@@ -6,6 +6,8 @@ from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
 
+#: Of a file that a confined command attaches. The node holds all of it in memory.
+SENT_BYTES_MAX: Final = 16 * 1024 * 1024
 _PATH_BYTES_MAX: Final = 4_096
 _TASK: Final = Argument(
     "node", required=True, place="TASK", help="The task's id, id prefix or path."
@@ -92,6 +94,33 @@ _UPLOAD: Final = Operation(
     errors=(_NO_TASK, (5, "the quota or the disk is full"), _DENIED),
     may="work",
     subtree=("node",),
+)
+
+_SEND: Final = _UPLOAD._replace(
+    name="file_send",
+    arguments=tuple(
+        it._replace(bytes_max=SENT_BYTES_MAX // 3 * 4 + 4) if it.name == "content" else it
+        for it in _UPLOAD.arguments
+    ),
+    help="Attach a file of up to 16 MiB by passing its content, as a confined command does.",
+    text="Few calls of this size run at once, so prefer `file_upload` for small files.",
+    bytes_max=SENT_BYTES_MAX * 3 // 2,
+)
+
+_READ: Final = Operation(
+    "file_read",
+    "mesh.features.files.handlers:read",
+    (
+        _FILE,
+        Argument("offset", "int", default=0, least=0, most=2**30, help="The first byte to return."),
+    ),
+    effect="read",
+    is_command=False,
+    help="Read up to 1 MiB of an attached file, as a confined command does.",
+    answer="the file, and that part of its `content` in base64",
+    errors=(_NO_FILE, (7, "no copy is reachable")),
+    may="read",
+    subtree=("file",),
 )
 
 _SHOW: Final = Operation(
@@ -217,6 +246,8 @@ FAMILY: Final = Family(
             subtree=("node",),
         ),
         _UPLOAD,
+        _SEND,
+        _READ,
         _SHOW,
         _GET,
         _LOG,

@@ -125,6 +125,14 @@ _CREATE: Final = Operation(
             help="An acceptance criterion. Repeatable.",
         ),
         Argument(
+            "attach",
+            "texts",
+            default=(),
+            value="FILE",
+            bytes_max=4_096,
+            help="Attach a file, before any worker can claim the task. Repeatable.",
+        ),
+        Argument(
             "follow_up",
             "flag",
             default=False,

@@ -18,6 +18,7 @@ from attrs import evolve
 from mesh.core.errors import UsageError
 from mesh.worker.agents.history import log_items, log_of
 from mesh.worker.agents.sizing import PROMPT_BYTES_MAX, WHOLE, Item, item, unit_for
+from mesh.worker.attachments import beyond_prompt, prompt_lines
 
 #: A repository's own template, relative to its top folder.
 TEMPLATE_PATH: Final = Path(".mesh/prompt.md")
@@ -108,7 +109,8 @@ def render(
     details = (fields.get(name) for name in ("description", "design", "notes"))
     own = {
         "title": task["title"],
-        "task": "".join(f"{part}\n\n" for part in (heading, *details) if part),
+        "task": "".join(f"{part}\n\n" for part in (heading, *details) if part)
+        + section("Attached files", prompt_lines(task, brief)),
         "acceptance": section(
             "Acceptance criteria", [str(fields.get("acceptance_criteria") or "")]
         ),
@@ -152,7 +154,8 @@ def _lists(
     entries = [
         e for e in log_of(task, brief) if e["text"] != f"Rejected the breakdown: {rejection}"
     ]
-    for name, one in log_items(entries):
+    in_file = set(map(id, beyond_prompt(brief.get("work_log", ()))))
+    for name, one in log_items([entry for entry in entries if id(entry) not in in_file]):
         lists["log" if has_log else name].append(one)
     lists["log" if has_log else "answers"] += (
         Item("Escalated, still open", alert["title"], 2) for alert in brief.get("escalations", ())
@@ -189,7 +192,11 @@ def _plan(goal: Mapping[str, Any], brief: Mapping[str, Any]) -> Iterator[Item]:
     logged = {entry["text"] for entry in brief.get("work_log", ()) if entry.get("is_inherited")}
     if goal["rationale"]:
         yield Item("Its planner's rationale", goal["rationale"], 8)
-    for _, remark in log_items([it for it in goal["remarks"] if it["text"] not in logged]):
+    remarks = [it for it in goal["remarks"] if it["text"] not in logged]
+    if older := set(map(id, beyond_prompt(remarks))):
+        command = f"`mesh show {goal['short']} --work-log`"
+        yield Item(f"Read {len(older)} earlier remarks on that goal", command, WHOLE)
+    for _, remark in log_items([it for it in remarks if id(it) not in older]):
         yield evolve(remark, label=f"On that goal, {remark.label}")
     siblings = [
         f"{other['short']} {_quoted(other['title'])} ({other['stage']})"

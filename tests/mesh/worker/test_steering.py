@@ -66,7 +66,8 @@ class InProcess(Connection):
 
     def _send(self, operation, arguments, timeout_s, on_item=None, until=None):
         async def emit(item):
-            on_item(item)
+            if on_item:
+                on_item(item)
 
         context = evolve(self.nodes.members.anna.context, emit=emit, has_listener=bool(on_item))
         sent = self.request_arguments(operation, arguments)

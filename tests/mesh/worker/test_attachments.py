@@ -1,0 +1,118 @@
+"""What a person gives reaches the agent: files, and text of any length."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+import pytest
+
+from mesh.core.errors import NotFound
+from mesh.storage.blobs import BlobStore
+from mesh.worker import attachments
+from mesh.worker.protocols import Outcome
+from tests.mesh.worker.git.projects import sh
+from tests.mesh.worker.test_steering import nodes, site
+
+__all__ = ["nodes", "site"]
+pytestmark = pytest.mark.integration
+
+
+def attach(site, name, content, node=None, client=None):
+    (path := site.turns.parent / "given").write_bytes(content)
+    arguments = {"node": node or site.task, "files": [str(path)], "name": name}
+    return (client or site.ana).call("attach", arguments)[0]
+
+
+def named(site, turn=1, folder=None):
+    """Return the content of each copy that a turn's prompt names, by its path among the copies."""
+    paths = re.findall(r"`(\.mesh-files-[^`]+)`", site.prompt(turn))
+    folder = folder or site.git.clone / ".worktrees" / site.task[:8]
+    return {path.partition("/")[2]: (folder / path).read_bytes() for path in paths}
+
+
+def test_the_agent_has_the_files_of_its_task_and_above_and_none_is_committed(site, monkeypatch):
+    monkeypatch.setattr("mesh.features.coding_agents.attachments._CHILDREN_READ_MAX", 1)
+    project = site.ana.call("create", {"title": "Shop", "kind": "project"})
+    site.ana.call("move", {"node": site.task, "under": project["id"]})
+    attach(site, "spec.md", b"house style", project["id"])
+    old = attach(site, "spec.md", b"first")
+    attach(site, "spec.md", b"second")
+    attach(site, "spec.md", b"an agent's", client=site.job)
+    attach(site, ".gitignore", b"")
+    attach(site, "Bild ä 1.png", image := bytes(range(256)) * 9_000)
+    site.ana.call("file_delete", {"file": attach(site, "secret", b"gone")["id"]})
+    run = site.start()
+    assert named(site) == {
+        f"{project['short']}/spec.md": b"house style",
+        f"{old['short']}-spec.md": b"first",
+        "spec.md": b"second",
+        "from-agents/spec.md": b"an agent's",
+        "_gitignore": b"",
+        "Bild ä 1.png": image,
+    }
+    assert sh(site.git.clone / ".worktrees" / site.task[:8], "git status -s") == "?? turn"
+    site.end(1)
+    assert (run.result(), site.landed_turn()) == (Outcome.DONE, 1)
+    assert "mesh-files" not in sh(site.origin, "git log --name-only main")
+    assert site.ana.call("show", {"node": site.task})["flags"] == []
+
+
+def test_a_file_that_is_added_during_a_run_gets_a_turn_and_follows_no_link(site, tmp_path):
+    run = site.start(has_git=False)
+    assert named(site, 1, tmp_path) == {}
+    (elsewhere := tmp_path / "elsewhere").mkdir()
+    (copies := tmp_path / attachments.folder_of(site.task)).symlink_to(elsewhere)
+    attach(site, "late.md", b"use Redis")
+    site.end(1)
+    assert named(site, 2, tmp_path) == {"late.md": b"use Redis"}
+    attach(site, "shot.png", b"its own", client=site.job)
+    site.end(2)
+    assert run.result() is Outcome.DONE
+    assert not copies.exists() and not any(elsewhere.iterdir())
+    shown = site.ana.call("show", {"node": site.task})
+    assert [(it["kind"], it["state"]) for it in shown["corrections"]] == [("file", "seen")]
+
+
+def test_a_task_waits_for_a_persons_file_without_using_an_attempt(site, monkeypatch):
+    monkeypatch.setattr("mesh.transfer.client.SEARCH_ROUNDS", ((1, 10),))
+    attach(site, "spec.md", b"elsewhere")
+    BlobStore.of(site.job.home.path).remove(hashlib.sha256(b"elsewhere").digest())
+    assert site.start(has_git=False).result() is Outcome.DEFERRED
+    assert not any(site.turns.iterdir()) and site.ana.stage(site.task) == "ready"
+    assert "spec.md" in site.ana.call("brief", {"node": site.task})["work_log"][-1]["text"]
+
+
+def test_a_file_that_is_too_large_to_copy_is_named(site, tmp_path, monkeypatch):
+    monkeypatch.setattr(attachments, "COPIED_BYTES_MAX", 4)
+    attach(site, "small", b"1234")
+    large = attach(site, "dump.sql", b"12345")
+    run = site.start(has_git=False)
+    assert named(site, 1, tmp_path) == {"small": b"1234"} and large["short"] in site.prompt(1)
+    site.end(1)
+    assert run.result() is Outcome.DONE
+
+
+def test_long_and_many_corrections_arrive_whole_and_once(site, tmp_path):
+    texts = [f"<{n}{'x' * 50_000}>" for n in range(3)] + [f"<short {n}>" for n in range(110)]
+    for text in texts:
+        site.ana.call("comment", {"node": site.task, "text": text})
+    run = site.start(has_git=False)
+    (earlier,), prompt = named(site, 1, tmp_path).values(), site.prompt(1)
+    assert re.findall("<.+>", earlier.decode() + prompt) == texts
+    assert len(prompt) < attachments.SAID_CHARACTERS_MAX
+    site.end(1)
+    assert run.result() is Outcome.DONE
+
+
+def test_a_task_is_created_with_all_its_files_or_not_at_all(nodes, tmp_path):
+    ana, paths = nodes.client("@ana"), [tmp_path / "a.md", tmp_path / "b.md"]
+    arguments = {"title": "Prices", "attach": list(map(str, paths))}
+    paths[0].write_text("same")
+    with pytest.raises(NotFound):
+        ana.call("create", arguments)
+    assert ana.call("ready", {}) == []
+    paths[1].write_text("same")
+    task = ana.call("create", arguments)
+    files = ana.call("file_list", {"node": task["id"]})
+    assert [(it["name"], it["local"]) for it in files] == [("a.md", True), ("b.md", True)]
