@@ -17,7 +17,7 @@ from cli.client.repository import explain_stale_link, is_set_up, linked_project
 from cli.output.imports import imported
 from cli.output.render import one_line, short
 from cli.parsing.options import command, global_options
-from mesh.core.errors import MeshError, UsageError
+from mesh.core.errors import MeshError, NotFound, UsageError
 from mesh.operations.specs.imports import CLAUDE_FLOW, IMPORT_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -32,6 +32,9 @@ _FIRST_LINE_CHARACTERS: Final = 1024 * 1024
 _SAMPLE_SIZE: Final = 200
 #: The number of tasks by which a repeated import is recognized. One of them suffices.
 _PLACE_SAMPLE_SIZE: Final = 5_000
+#: The field that marks the folder of a plan.
+_IN_ORDER: Final = "in_order"
+_NAMED_MAX: Final = 5
 
 _under = click.option(
     "--under",
@@ -164,6 +167,12 @@ def _warn_if_outside(app: App, report: dict[str, Any], under: str | None) -> Non
     help="Name the list, so that importing it again updates the same tasks. Default: the file's "
     "name.",
 )
+@click.option(
+    "--in-order",
+    is_flag=True,
+    help="Read it as a plan: steps wait for earlier ones, except neighbours marked [P], and boxes "
+    "below a label such as 'Acceptance criteria' are criteria. Later imports of it do so too.",
+)
 @_under
 @_dry_run
 def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **options: Any) -> None:
@@ -179,7 +188,10 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     from mesh.features.imports.lists.texts import decoded  # noqa: PLC0415 - as above
 
     path, data = Path(file.name).absolute(), _read(file)
+    in_order = options.pop("in_order")
     rows = csv_reimport.exported_rows(data) if form in {None, "csv"} else []
+    if rows and in_order:
+        raise UsageError("an export has its own dependencies", hint="leave out --in-order")
     if rows and (report := csv_reimport.apply_edits(app, rows, options)):
         app.done(report, imported(report))
         return
@@ -187,11 +199,54 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     if form is None and is_export(decoded(data)):
         csv_reimport.refuse_own(app, parsed.items)
     name = name or _list_name(app, parsed, path, options["under"])
+    # Headings can be tasks only in a plan, so either reading may be the one that is known.
+    known = [*parsed.items, *(_plan_items(data, path.name, form) if parsed.likely_criteria else ())]
+    options["under"] = options["under"] or _default_place(app, name, lambda: known)
+    was_plan = not rows and _is_plan(app, name, options["under"])
+    if in_order or was_plan:
+        parsed = read_list(data, path.name, form, in_order=True)
     report = _send(app, parsed.items, name, options)
+    if in_order and not (was_plan or options["dry_run"]):
+        app.call("update", {"node": report["root"], "set": [[_IN_ORDER, True]]}, is_write=True)
     _add_remarks(report, "skipped", (remark.to_json() for remark in parsed.skipped))
     _add_remarks(report, "warnings", (remark.to_json() for remark in parsed.warnings))
     report["extra_columns"] = list(parsed.extra_columns)
     app.done(report, imported(report))
+    if report["created"] and parsed.likely_criteria is not None:
+        _note_unordered(app, parsed.items, parsed.likely_criteria)
+
+
+def _plan_items(data: bytes, name: str, form: str | None) -> list[Item]:
+    from mesh.features.imports.lists import read_list  # noqa: PLC0415 - slow to import
+
+    with suppress(UsageError):
+        return read_list(data, name, form, in_order=True).items
+    return []
+
+
+def _is_plan(app: App, name: str, under: str | None) -> bool:
+    """Return whether the list was imported with --in-order, which then need not be repeated."""
+    from mesh.features.imports.items import list_folder  # noqa: PLC0415 - slow to import
+
+    try:
+        parent = app.call("show", {"node": under or "/", "answer": "short"})["id"]
+        return bool(app.call("show", {"node": list_folder(parent, name)})["fields"].get(_IN_ORDER))
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        return False
+
+
+def _note_unordered(app: App, items: list[Item], criteria: list[str]) -> None:
+    from mesh.features.imports.lists.ordering import is_open  # noqa: PLC0415 - slow to import
+
+    parents = {item.parent for item in items}
+    if (count := sum(is_open(it) and not it.links and it.id not in parents for it in items)) > 1:
+        app.note(f"{count} tasks can start at once; if they are steps of a plan, add --in-order")
+    if criteria:
+        names = ", ".join(f"{title[:60]!r}" for title in criteria[:_NAMED_MAX])
+        more = f" and {len(criteria) - _NAMED_MAX} more" if criteria[_NAMED_MAX:] else ""
+        app.note(f"these tasks look like criteria, as --in-order would read them: {names}{more}")
 
 
 def _list_name(app: App, parsed: ParsedList, path: Path, under: str | None) -> str:

@@ -14,7 +14,7 @@ from mesh.core.errors import Conflict, Precondition, Unavailable, UsageError
 from mesh.core.writes import Create, Write
 from mesh.features.imports.batches import Batch
 from mesh.features.imports.identity import is_keyed_by_title, stored_fingerprints, with_stored_keys
-from mesh.features.imports.items import unpack
+from mesh.features.imports.items import list_key, unpack
 from mesh.features.imports.plan import BEADS, ISSUES_PER_STEP, ImportPlan, Source, plan_import
 from mesh.features.imports.records import Issue, Remark, read_lines
 from mesh.features.imports.report import ImportResult
@@ -104,7 +104,7 @@ async def import_place(context: Context, args: ImportPlaceArgs) -> list[str]:
 
 
 def _source(name: str) -> Source:
-    source = Source(shared_key(f"items {name}"), f"{name}{_FOLDER_SUFFIX}")
+    source = Source(list_key(name), f"{name}{_FOLDER_SUFFIX}")
     if name == CLAUDE_FLOW:
         return evolve(source, project_of=lambda key: key.partition("/")[0])
     return source

@@ -16,6 +16,7 @@ from typing import Any, Final
 from attrs import fields
 
 from capability.errors import FormError
+from capability.ids import CLASS_SHARED, worknode_id
 from capability.limits import NAME_BYTES_MAX
 from capability.values import TAG_PAIRS, Value, check_value
 from crdt.classes import define, field
@@ -31,9 +32,9 @@ from mesh.features.imports.records import (
     split_at_bytes,
     split_text,
 )
-from mesh.worknode.compose import TITLE_BYTES_MAX
+from mesh.worknode.compose import TITLE_BYTES_MAX, shared_key
 from mesh.worknode.kinds import BUILT_IN_KINDS
-from mesh.worknode.text import from_json, instant_value
+from mesh.worknode.text import from_json, id_bytes, id_text, instant_value
 
 #: The size of the items of one import, decompressed.
 ITEMS_BYTES_MAX: Final = 1024 * 1024 * 1024
@@ -72,6 +73,18 @@ class Item:
 
 
 _ATTRIBUTES: Final = tuple(attribute.name for attribute in fields(Item))
+
+
+def list_key(name: str) -> bytes:
+    """Return the shared key of the folder that receives the list *name*."""
+    return shared_key(f"items {name}")
+
+
+def list_folder(under: str, name: str) -> str:
+    """Return the id of that folder below the item with the id *under*."""
+    parent = id_bytes(under)
+    assert parent is not None
+    return id_text(worknode_id(parent, CLASS_SHARED, list_key(name)))
 
 
 def title_key(title: str) -> str:

@@ -7,6 +7,7 @@ import json
 from mesh.core.errors import UsageError
 from mesh.features.imports.lists.exported import is_export, read_export
 from mesh.features.imports.lists.github import is_github, read_github
+from mesh.features.imports.lists.ordering import put_in_order
 from mesh.features.imports.lists.outlines import read_outline
 from mesh.features.imports.lists.parsed import ParsedList
 from mesh.features.imports.lists.table_rows import read_table
@@ -18,7 +19,9 @@ from mesh.features.imports.lists.trello import is_trello, read_trello
 _JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": read_task_master}
 
 
-def read_list(data: bytes, name: str, format_: str | None = None) -> ParsedList:
+def read_list(
+    data: bytes, name: str, format_: str | None = None, *, in_order: bool = False
+) -> ParsedList:
     """
     Parse a file of tasks to import.
 
@@ -26,11 +29,18 @@ def read_list(data: bytes, name: str, format_: str | None = None) -> ParsedList:
         data: The file's content, in any common encoding.
         name: The file's name, which helps to detect the format.
         format_: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
+        in_order: Read it as a plan.
 
     Raises:
         UsageError: The file is not a list of tasks, or a value is ambiguous.
     """
-    text = decoded(data)
+    parsed = _read(decoded(data), name, format_, in_order=in_order)
+    if in_order:
+        put_in_order(parsed.items)
+    return parsed
+
+
+def _read(text: str, name: str, format_: str | None, *, in_order: bool) -> ParsedList:
     if not text.strip():
         raise UsageError(f"nothing to import: {name} is empty")
     if format_ is None and is_export(text):
@@ -39,7 +49,7 @@ def read_list(data: bytes, name: str, format_: str | None = None) -> ParsedList:
     if format_ == "csv":
         return read_table(text)
     if format_ == "markdown":
-        return read_outline(text)
+        return read_outline(text, is_plan=in_order)
     return _read_json(text, format_)
 
 

@@ -46,9 +46,20 @@ _STRUCK: Final = re.compile(r"~~(.+)~~")
 _SPEC_KIT_TASK: Final = re.compile(r"\**(T\d{3,}[a-z]?)\b[*:]*((?:\s*\[[\w-]{1,12}\](?!\())*)")
 _SPEC_KIT_NEEDS: Final = re.compile(r"\bdepends(?: on|:)((?:[\s,:&+\u2013-]|and|T\d+[a-z]?)+)")
 _SPEC_KIT_RANGE: Final = re.compile(r"(T\d+[a-z]?)(?:\s*[\u2013-]\s*(T\d+[a-z]?))?")
+_CRITERIA: Final = re.compile(
+    r"[\W\d_]{0,20}(?:(?:phase|task|step|story) [\w.]{1,8}\W{1,4})?"
+    r"(?:(?:acceptance|exit|success|completion|done|verification|validation|(?:independent )?test)"
+    r" criteria|acceptance|definition of done|done when|success metrics)"
+    r"(?:[*_ ]{1,4}\([^)]{0,60}\))?[\W_]{0,20}",
+    re.IGNORECASE,
+)
+#: A heading whose criteria are those of the phase around it.
+_CHECKPOINT: Final = re.compile(
+    r"\W*(?:phase \S+ )?(?:checkpoint\b.*|verification|validation)", re.IGNORECASE
+)
 
 
-@define
+@define(eq=False)
 class _Block:
     """A Markdown heading or bullet. Headings have negative depths, so they enclose every bullet."""
 
@@ -59,11 +70,19 @@ class _Block:
     parent: _Block | None
     item: Item | None = None
     text: list[str] = field(factory=list)
+    criteria: list[str] = field(factory=list)
+
+    def ancestors(self) -> Iterator[_Block]:
+        block = self
+        while block.parent is not None:
+            yield (block := block.parent)
 
 
-def read_outline(text: str) -> ParsedList:
+def read_outline(text: str, *, is_plan: bool = False) -> ParsedList:
     """
     Parse a Markdown list into tasks; if the text has no list, parse it as a table instead.
+
+    If it *is_plan*, the boxes below a label such as "Acceptance criteria" are criteria.
 
     Raises:
         UsageError: The text contains neither a list nor a table of tasks.
@@ -71,6 +90,10 @@ def read_outline(text: str) -> ParsedList:
     parsed = ParsedList()
     lines = list(_lines(text, parsed))
     blocks = [block for _, block, is_start in lines if block is not None and is_start]
+    if is_plan:
+        _take_criteria(lines, blocks)
+    else:
+        parsed.likely_criteria = [box.title for _, box in _criteria(lines)]
     bullets = [block for block in blocks if block.depth >= 0 or block.box is not None]
     if not bullets:
         try:
@@ -95,11 +118,58 @@ def read_outline(text: str) -> ParsedList:
             parent = block.parent.item if block.parent else None
             block.item.parent = parent.id if parent else ""
             block.item.fields["description"] = _paragraphs(block.text)
+            criteria = "\n".join(block.criteria)
+            block.item.fields |= {"acceptance_criteria": criteria} if criteria else {}
             parsed.add(block.item)
     _link_spec_kit_tasks(parsed.items)
     if notes:
         parsed.add(Item("", "Notes", "document", fields={"body": notes}))
     return parsed
+
+
+def _criteria(lines: list[tuple[str, _Block | None, bool]]) -> Iterator[tuple[int, _Block]]:
+    """Yield each box that is a criterion, after the line number of its label."""
+    # A label that is plain text reaches to the end of the list that follows it.
+    label, indent, has_list = 0, 0, False
+    for number, (line, block, is_start) in enumerate(lines, 1):
+        depth = len(line.expandtabs(4)) - len(line.expandtabs(4).lstrip())
+        if is_start and block is not None:
+            is_step = _SPEC_KIT_TASK.match(block.title)
+            label, has_list = 0 if is_step or block.depth < indent else label, True
+            above = [it.line for it in block.ancestors() if _CRITERIA.fullmatch(it.title)]
+            if block.box and not is_step and (above or label):
+                yield above[-1] if above else label, block
+        elif _CRITERIA.fullmatch(line.strip()):
+            label, indent, has_list = number, depth, False
+        elif line and depth <= indent and (has_list or line.lstrip().startswith("**")):
+            label = 0
+
+
+def _take_criteria(lines: list[tuple[str, _Block | None, bool]], blocks: list[_Block]) -> None:
+    """Move the criteria out of *lines*, to the step or phase that each belongs to."""
+    found = {box: label for label, box in _criteria(lines)}
+    labels = set(found.values())
+    steps = [it for it in blocks if it.box and it not in found and it.line not in labels]
+    phases = {above for step in steps for above in step.ancestors()}
+    for box, label in found.items():
+        around = (it for it in box.ancestors() if it.line < label and it not in found)
+        owner = next((it for it in around if it.box or not _CHECKPOINT.fullmatch(it.title)), None)
+        owner = owner or next((it for it in reversed(steps) if it.line < label), None)
+        if owner is None or box in phases:
+            continue
+        # A heading that has only criteria is a step, which is done if they all are.
+        if owner not in phases and owner not in steps and (owner.box is None or owner.box.mark):
+            owner.box = box.box
+        owner.criteria.append(f"- {box.title}")
+        for number in (label, box.line):
+            _, block, is_start = lines[number - 1]
+            lines[number - 1] = "", block, False
+            if is_start and block is not None:
+                block.box = None
+        # The rest of a sentence that is wrapped.
+        while number < len(lines) and lines[number][0][:1].isspace() and lines[number][1] is box:
+            owner.criteria.append(f"  {lines[number][0].strip()}")
+            lines[number], number = ("", box, False), number + 1
 
 
 def _task(block: _Block, *, is_by_kiro: bool) -> Item:

@@ -23,6 +23,8 @@ class ParsedList:
     extra_columns: dict[str, None] = field(factory=dict)
     #: The name that the content gives itself, such as a repository or a board.
     name: str = ""
+    #: Of a Markdown list that is not read as a plan, the tasks that would be criteria; else None.
+    likely_criteria: list[str] | None = None
     _keys: TitleKeys = field(factory=TitleKeys, init=False)
 
     def add(self, item: Item) -> Item:
