@@ -668,6 +668,13 @@ class LandingLastArgs(TypedDict):
     branch: str
 
 
+class LandingLeftOutArgs(TypedDict):
+    node: str
+    key: str
+    text: str
+    reviewers: tuple[str, ...]
+
+
 class LandingQueueArgs(TypedDict):
     branch: str
     repository: str | None

@@ -42,6 +42,7 @@ _INCIDENTS: Final = {
     "despite_reopening": "finished or landed without knowing of a reopening",
     "check_failed": "pushed without a lander, and failed the check afterwards",
     "instructions_changed": "instructions changed: finished without a person's correction",
+    "left_out": "left out: landed without commits on its branch, or notes on an approval",
 }
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
 #: Causes that raise one alert, although each of their tasks needs a decision of its own.

@@ -15,6 +15,7 @@ from crdt.classes import define, field
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for, index_of
 from mesh.features.landing.corrections import missed_corrections
+from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -39,6 +40,7 @@ _CODES: Final = frozenset(
         "despite_reopening",
         "check_failed",
         "instructions_changed",
+        "left_out",
     }
 )
 _RECENT: Final = f"""
@@ -103,6 +105,7 @@ def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
     # Across a partition, what the work has missed may be later than its end.
     missed = [it.hlc for it in missed_corrections(replica, task)]
     missed += [it.hlc for it in overridden_decisions(replica.store, task).values()]
+    missed += [hlc for hlc, _ in left_out_of(replica, task)]
     if history.completion is None or not (missed or history.landing):
         return []
     comments = log(replica, task, NS_COMMENT, "comments")

@@ -9,6 +9,7 @@ from capability.ids import WorknodeId
 from mesh.core.checks import differences
 from mesh.features.agents.usage import runs_of
 from mesh.features.landing.corrections import missed_corrections
+from mesh.features.landing.left_out import left_out_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import (
     LandingStatus,
@@ -50,6 +51,7 @@ class Flag(TypedDict):
         "no_verdict",
         "instructions_changed",
         "run_limit",
+        "left_out",
     ]
     message: str
 
@@ -147,6 +149,8 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
             "code": "instructions_changed",
             "message": "instructions changed: its agent did not see a person's correction",
         }
+    for _, text in left_out_of(replica, task_id):
+        yield {"code": "left_out", "message": f"left out: {text}"}
     kept = [
         run
         for run in runs_of(replica, task_id)

@@ -311,7 +311,7 @@ _STEPS: Final = (
         "Show the repository to which each of these items is linked.",
         "a list with the first commit of each item's repository, or null",
         Argument("nodes", "texts", required=True, help="The items' ids, id prefixes or paths."),
-    ),
+    )._replace(may="read"),
     _read(
         "landing_target",
         "target_state:show",
@@ -385,6 +385,17 @@ _STEPS: Final = (
             help="Why it returns. Only `check` and `refused` use an attempt.",
         ),
         Argument("files", "texts", default=(), help="The files that conflict."),
+    ),
+    _write(
+        "landing_left_out",
+        "left_out:record",
+        "Flag a task for a person's commit or review that has not landed with it.",
+        _NO_TASK,
+        _TASK,
+        _text("key", "The commit or review. Each is recorded once.", required=True),
+        Argument("text", required=True, help="The flag's message, and any further lines."),
+        Argument("reviewers", "texts", default=(), help="The forge's users whose text it has."),
+        answer="whether it was recorded",
     ),
     _write(
         "landing_reopen",

@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
+from mesh.core.errors import MeshError
 from mesh.worker.forge import text
-from mesh.worker.forge.decisions import Return
+from mesh.worker.forge.decisions import Observation, Return
 from mesh.worker.forge.evidence import Evidence
-from mesh.worker.forge.protocol import Note, PullRequest
+from mesh.worker.forge.protocol import Forge, Note, PullRequest, Verdict
 from mesh.worker.git.worktree import name_files
+from mesh.worker.landing import left_out
+from mesh.worker.protocols import Client
 
 #: Failed jobs whose logs are read, and the room for all of them.
 _LOGS_MAX: Final = 3
 _LOG_CHARACTERS: Final = 3_000
+#: An approval that says no more than "Looks good to me, thanks!" asks for nothing. A guess.
+_PRAISE_CHARACTERS_MAX: Final = 25
+_APPROVAL_CHARACTERS_MAX: Final = 15_000
 
 
 def feedback(evidence: Evidence, pull: PullRequest, action: Return) -> tuple[list[str], list[str]]:
@@ -43,6 +50,23 @@ def feedback(evidence: Evidence, pull: PullRequest, action: Return) -> tuple[lis
         if at < _LOGS_MAX and (log := text.log_end(forge.log(pull.head, job), room)):
             items.append(f"The end of its log:\n{log}")
     return items, sorted(authors)
+
+
+def report_approvals(client: Client, forge: Forge, task: str, seen: Observation) -> None:
+    """Flag a merged task for the notes on its approvals, which have gone to no agent."""
+    for review in seen.reviews:
+        if review.verdict is not Verdict.APPROVED or not review.is_heard or review.is_by_app:
+            continue
+        notes, body = forge.notes(seen.pull.number, review), text.visible(review.body)
+        if notes or len(body) > _PRAISE_CHARACTERS_MAX:
+            lines = [
+                f"no agent has read the notes on the approval by {review.author}: {seen.pull.url}"
+            ]
+            lines += [body, *(f"- {_place(note)}: {text.visible(note.body)}" for note in notes)]
+            said = "\n".join(lines)[:_APPROVAL_CHARACTERS_MAX]
+            # A node of an earlier release lacks the operation.
+            with suppress(MeshError):
+                left_out.report(client, task, f"review:{review.id}", said, [review.author])
 
 
 def _place(note: Note) -> str:

@@ -23,7 +23,7 @@ from mesh.worker.forge.decisions import (
     step_for,
 )
 from mesh.worker.forge.evidence import Evidence
-from mesh.worker.forge.feedback import feedback
+from mesh.worker.forge.feedback import feedback, report_approvals
 from mesh.worker.forge.protocol import (
     Forge,
     ForgeDown,
@@ -36,6 +36,7 @@ from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.server import ServerRemote
+from mesh.worker.landing.left_out import report_commits
 from mesh.worker.protocols import Client, as_pairs
 from mesh.worknode.stage import Stage
 
@@ -233,6 +234,7 @@ class Watcher:
         with suppress(ForgeRefused):
             seen = self.evidence.at_merge(pull)
             fields |= {"ci": seen.ci, "review": seen.review}
+            report_approvals(client, self.forge, task["id"], seen)
         if record is None or not fields.items() <= record.items():
             client.call("pull_request_record", {"node": task["id"], "fields": as_pairs(fields)})
         # First, since nothing comes back to a task that is done.
@@ -242,6 +244,8 @@ class Watcher:
         keep = pull.branch if self.stacks.is_active else ""
         for delivered in filter(None, dict.fromkeys((pull.head, record and record["delivered"]))):
             server.clean_up(task["id"], commit, delivered=delivered, keep=keep)
+        own = (pull.head, record and record["delivered"])
+        report_commits(client, server, task["id"], [*filter(None, own)])
         landing = {"branch": pull.base, "commit": commit, "head": pull.head or commit}
         arguments = {"node": task["id"], **landing, "tree": tree.output.strip() or None}
         client.call("pull_request_merged", arguments)

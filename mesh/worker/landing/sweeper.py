@@ -19,6 +19,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.git.server import UNDELETED, ServerRemote
 from mesh.worker.git.trailers import rewritten_deliveries
 from mesh.worker.landing.lander import Lander
+from mesh.worker.landing.left_out import report_commits, task_branches
 from mesh.worker.protocols import Client
 
 #: The pause between two sweeps of all branches. It doubles up to the limit.
@@ -39,6 +40,8 @@ class BranchSweeper:
     _backoff: Backoff = field(factory=Backoff)
     _swept_s: float = -math.inf
     _landed: object = None
+    #: The commits of the server's branches at the last sweep.
+    _looked_at: frozenset[str] = frozenset()
 
     def step(self, client: Client, lander: Lander) -> None:
         repository, merged = lander.repository, lander.route.merged_elsewhere
@@ -58,6 +61,7 @@ class BranchSweeper:
             with suppress(MeshError):
                 lander.remote.finish_deletions(found)
                 _delete_late_checkpoints(client, lander.remote, lander.target.selection)
+                self._report_late_commits(client, lander.remote, lander.target.selection)
         if not is_due:
             branches = {name: it for name, it in branches.items() if _task_of(name) in left}
             # After a landing by this lander, the clone has all that it needs.
@@ -66,6 +70,24 @@ class BranchSweeper:
         if branches:
             with suppress(MeshError):
                 _sweep(lander, lander.remote.fetch(client), branches)
+
+    def _report_late_commits(
+        self, client: Client, server: ServerRemote, selection: Mapping[str, Any]
+    ) -> None:
+        """Flag the landed tasks to whose branches someone has pushed since."""
+        branches = task_branches(server)
+        moved = [
+            _task_of(f"refs/heads/{n}") for n, it in branches.items() if it not in self._looked_at
+        ]
+        asked = {"repository": selection.get("repository"), "named": moved[:ITEMS_MAX]}
+        for task in client.call("pull_request_tasks", asked) if moved else ():
+            landing = task.get("landing")
+            if landing and landing["merged"] and task["id"][:ID_CHARACTERS] in moved:
+                own = task["pull_request"] and task["pull_request"]["delivered"]
+                report_commits(
+                    client, server, task["id"], [landing["merged"], *filter(None, [own])]
+                )
+        self._looked_at = frozenset(branches.values())
 
 
 def _delete_late_checkpoints(

@@ -16,6 +16,7 @@ from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import name_files
 from mesh.worker.landing import waits
 from mesh.worker.landing.check_files import check_files
+from mesh.worker.landing.left_out import report_commits
 from mesh.worker.landing.other_checks import project_check
 from mesh.worker.landing.predictions import Key, Prediction, Predictions, key_of
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
@@ -422,6 +423,7 @@ class TurnRunner:
             case Landed(commit, merged, note):
                 # First, so that a crash cannot leave the task's branches on the server.
                 self._remote.clean_up(self.delivery["id"], commit, delivered=merged or delivered)
+                report_commits(client, self._remote, self.delivery["id"], [delivered or commit])
                 landing = {"branch": branch, "commit": commit, "merged": merged}
                 client.call("landing_accept", {**self._task, **landing})
                 if merged is None:

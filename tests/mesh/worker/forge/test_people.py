@@ -205,3 +205,15 @@ def test_a_description_has_a_commands_output_only_on_request(team, is_requested)
     deliver(worker, team.person.new("Dump"), "touch schema", "login walnut", is_agent=False)
     worker.land()
     assert ("walnut" in team.forge.pull(1).body) == is_requested
+
+
+@pytest.mark.parametrize("notes", [[], [("a", 1, "Rename it to basket")]])
+def test_notes_on_an_approval_flag_the_task_and_reach_its_next_agent(team, notes):
+    worker = team.worker()
+    task = team.propose(worker)
+    team.site.review("reviewer", 1, "approve", "Looks good", notes)
+    team.site.merge(1)
+    reaches(team, worker, task, "done")
+    shown = worker.client.call("show", {"node": task, "work_log": True})
+    assert [flag["code"] for flag in shown["flags"]] == ["left_out"] * len(notes)
+    assert sum("a:1: Rename it to basket" in it["text"] for it in shown["work_log"]) == len(notes)
