@@ -23,6 +23,7 @@ from mesh.core.errors import UsageError
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
 from mesh.worker.agents.driver import PROFILES
+from mesh.worker.agents.payers import declined
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.take_over import checked_out, find_confined
 from mesh.worker.clock import SYSTEM
@@ -80,7 +81,8 @@ def sandbox(
         with closing(opened):
             _show(app, opened, seat)
         return 0
-    inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+    unset = {*REDIRECTING, *(declined(PROFILES[agent], folder) if agent else ())}
+    inherited = {name: value for name, value in os.environ.items() if name not in unset}
     with (
         confining(opened, folder),
         checked_out(record) if record else nullcontext(folder) as inside,

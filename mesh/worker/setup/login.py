@@ -12,7 +12,8 @@ from attrs import frozen
 
 from mesh.worker import confinement
 from mesh.worker.agents.driver import AgentDriver
-from mesh.worker.agents.run import AgentRun
+from mesh.worker.agents.payers import declined
+from mesh.worker.agents.run import PROBE, AgentRun
 from mesh.worker.confinement import Seat
 from mesh.worker.process import REDIRECTING, SupervisedProcess
 from mesh.worker.protocols import Abort, Command, Outcome, Report, Stream
@@ -21,14 +22,13 @@ from mesh.worker.watchdog import Watchdog
 
 #: The time for an agent to start and answer. A guess.
 ANSWER_S_MAX: Final = 180
-_PROMPT: Final = "This is a test of your login. Use no tool, and reply with exactly: DONE: ready"
 
 
 @frozen
 class _Greeting:
     """A job that any answer completes."""
 
-    prompt: str = _PROMPT
+    prompt: str = PROBE
 
     def read(self, answer: str) -> Report:
         return Report(Outcome.DONE if answer else Outcome.TASK_FAILED, answer or "no answer came")
@@ -44,7 +44,7 @@ def try_agent(driver: AgentDriver, folder: Path, seat: Seat, shell: Shell) -> Re
     if profile.read_event is None:
         script = 'command -v "$1" || { echo "$1 is not visible to the agent"; exit 1; } >&2'
         argv = ("/bin/sh", "-c", script, "sh", shutil.which(argv[0]) or argv[0])
-    command = Command(argv, profile.encode(_PROMPT))
+    command = Command(argv, profile.encode(PROBE))
     run = AgentRun(command, profile, {}, job=_Greeting(), clock=shell.clock.now)
     endings: list[Report] = []
 
@@ -54,7 +54,8 @@ def try_agent(driver: AgentDriver, folder: Path, seat: Seat, shell: Shell) -> Re
         except Abort as abort:
             endings.append(abort.report)
 
-    inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+    unset = {*REDIRECTING, *declined(profile, folder)}
+    inherited = {name: value for name, value in os.environ.items() if name not in unset}
     deadline_s, marker = shell.clock.now() + ANSWER_S_MAX, seat.session
     with closing(Watchdog()) as watchdog, confinement.current().cell(folder, seat) as cell:
         words, variables = cell.command(argv, {**inherited, "MESH_SESSION": seat.session})
