@@ -8,19 +8,21 @@ current members and treats them as hints: the node that answers must prove that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final
 
 from capability.entry import LANE_AUTHORITY
 from capability.ids import NodeKey
 from capability.lane import LaneKey
 from crdt.classes import define, field
+from crdt.hlc import milliseconds
 from mesh.core.effects import Disconnect, Effect, Log, Send
 from mesh.core.inputs import Address, Now
 from mesh.core.limits import REPAIR_INTERVAL_MS
 from mesh.core.ports import Peer
 from mesh.engine.hello import is_member, why_not_member
 from mesh.engine.status import LinkState
+from mesh.gossip.broadcast import batches
 from mesh.gossip.limits import (
     ANNOUNCE_INTERVAL_MS,
     PEERS_ANNOUNCED_MAX,
@@ -35,7 +37,8 @@ from mesh.replica.replica import Replica
 #: Entries of the revoker's log sent to a revoked peer, which may lack those before the revocation.
 #: An estimate: the tickets and sessions of a busy day.
 REVOCATION_ENTRIES_MAX: Final = 64
-REVOCATION_BYTES_MAX: Final = 256 * 1024
+#: Of those and of the revocation's own, one for each key of a large fleet: half a send buffer.
+REVOCATION_BYTES_MAX: Final = 2 * 1024 * 1024
 
 
 @define
@@ -142,10 +145,8 @@ def goodbye(
         ledger = replica.entry_store.ledger
         cuts = (cut for act in ledger.grants_held(state.peer) for cut in ledger.cuts_of(act.id))
         if (cut := next(cuts, None)) is not None:
-            by, seq = cut.header.author, cut.header.seq
-            first = max(1, seq - REVOCATION_ENTRIES_MAX + 1)
-            entries = replica.port.read_range(by, LANE_AUTHORITY, first, seq, REVOCATION_BYTES_MAX)
-            effects.append(Send(link, encode(Push(tuple(entries)))))
+            entries = _revocation_entries(replica, cut.header.author, cut.header.seq)
+            effects += [Send(link, encode(Push(part))) for part in batches(entries)]
     fields = (
         *(state.log_fields() if state is not None else ()),
         ("code", int(code)),
@@ -158,6 +159,17 @@ def goodbye(
         Disconnect(link, shortened),
         Log("warning", "peer.refused", fields),
     ]
+
+
+def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[bytes]:
+    """Return the cut at *seq*, all that was signed together with it, and some entries before."""
+    lane, first = replica.entry_store.ledger.lane(by, LANE_AUTHORITY), seq
+    if lane is not None and seq <= len(lane):
+        signed_ms = milliseconds(lane.facts(seq)[0])
+        while first > 1 and milliseconds(lane.facts(first - 1)[0]) == signed_ms:
+            first -= 1
+    first = max(1, first - REVOCATION_ENTRIES_MAX + 1)
+    return replica.port.read_range(by, LANE_AUTHORITY, first, seq, REVOCATION_BYTES_MAX)
 
 
 def former_members(

@@ -58,9 +58,11 @@ async def test_a_member_that_has_admitted_2000_is_revoked(tmp_path):
                     await trio.sleep(1)
             early = await released("early")
             before = await agreed_hash(anna, early)
+            await mesh.close("scaler")  # So it gets the whole revocation with a refusal.
             assert len((await anna.do("revoke", who="scaler", yes=True))["out"]) == 2_001
             assert (runs(anna), anna.node.replica.state_hash()) == (2_000, before)
             assert len(anna.node.replica.entry_store.ledger.members()) == 2
             assert await agreed_hash(anna, early) == before
             assert await agreed_hash(anna, await released("late")) == before
+            scaler = await mesh.open("scaler")
             await until(scaler.node.replica.writer.session_grants.revocation_reason)

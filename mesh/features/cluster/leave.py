@@ -106,7 +106,9 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
             await _set_profile_field(node, LEFT, instant_value(node.now().wall_ms))
         if not args["force"]:
             left = await hand_over(node, args["timeout"])
-            if not (left["done"] or node.replica.writer.session_grants.revocation_reason()):
+            if left["writes"] and not left["files"] and any(node.peers_with_own_log()):
+                context.warn("only ephemeral members have this node's latest writes")
+            elif not (left["done"] or node.replica.writer.session_grants.revocation_reason()):
                 with suppress(Denied, Precondition):
                     await _set_profile_field(node, LEFT, None)
                 raise _not_handed_over(left, args["timeout"])

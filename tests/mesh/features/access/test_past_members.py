@@ -2,6 +2,7 @@
 
 import pytest
 
+from mesh.engine import peer_exchange
 from mesh.features.tasks.claim_reaper import archive_ended_agents
 from mesh.node.clock import wall_ms
 from mesh.replica.authority import cutting
@@ -34,6 +35,19 @@ async def test_revoking_more_keys_than_a_cut_names_changes_no_state(tmp_path, is
             assert (runs(member), member.node.replica.state_hash()) == (12, before)
             assert len(member.node.replica.entry_store.ledger.members()) == 3 - is_founder
         assert (await late.do("status"))["revocations"][0]["name"] == "scaler"
+
+
+async def test_a_member_that_was_away_learns_of_such_a_revocation(tmp_path, monkeypatch):
+    monkeypatch.setattr(peer_exchange, "REVOCATION_ENTRIES_MAX", 2)
+    async with mesh_of(tmp_path) as mesh:
+        written, scaler = await bodies(mesh.anna), await mesh.join("scaler")
+        await admit_runners(scaler, 12, written)
+        await mesh.agree(mesh.anna, scaler)
+        await mesh.close("scaler")
+        await mesh.anna.do("revoke", who="scaler", yes=True)
+        grants = (await mesh.open("scaler")).node.replica.writer.session_grants
+        await until(grants.revocation_reason)
+        assert "the founder" in grants.revocation_reason()
 
 
 async def test_such_a_revocation_keeps_nothing_after_its_cutoff(tmp_path):
@@ -92,3 +106,13 @@ async def test_the_agents_of_a_runner_that_has_left_are_archived(tmp_path):
         listed = await mesh.anna.do("list", kind="agent")
         assert [agent["title"] for agent in listed] == ["coder at present"]
         assert (await mesh.anna.do("status"))["members"] == 2
+
+
+async def test_a_member_can_leave_its_writes_with_an_ephemeral_one(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        ben = await mesh.join("ben")
+        runner = await mesh.join("runner", by=ben, ephemeral=True)
+        await mesh.close("anna")
+        await ben.new("Last words")
+        assert (await ben.do("leave", yes=True, timeout=5))["done"]
+        assert "Last words" in await runner.titles()
