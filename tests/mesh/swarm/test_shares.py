@@ -6,6 +6,8 @@ from functools import partial
 
 import pytest
 from attrs import evolve
+from hypothesis import given
+from hypothesis import strategies as st
 
 from capability.ops import NS_PLAIN
 from mesh.core.limits import BEAT_MS
@@ -14,6 +16,7 @@ from mesh.engine.claimants import SHARE_MS, Claimants
 from mesh.features.agents.registry import profile_writes
 from mesh.replica.transient import forget_write
 from mesh.swarm.offers import Offers
+from mesh.swarm.shares import Shares
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.node_profile import LEFT
 from simulations.regional_work import WorkSharingLoad
@@ -68,6 +71,19 @@ def test_a_share_lasts_for_days_and_then_lapses():
     host = scene.world.hosts[0]
     assert picks(host, SHARE_MS - 60_000) == picks(host) != in_order(host)
     assert picks(host, SHARE_MS) == in_order(host)
+
+
+@given(st.lists(st.binary(min_size=1, max_size=2), min_size=2, max_size=6, unique=True), st.data())
+def test_sides_that_disagree_on_the_other_members_neither_overlap_nor_strand_a_task(keys, data):
+    """Dask 8411, Pachyderm 1787 and Coherence Incubator 163 arose from a change of members."""
+    tasks, firsts = [bytes([n]) for n in range(200)], []
+    for own, other in (keys[:2], keys[1::-1]):
+        known = [key for key in keys[2:] if data.draw(st.booleans())]
+        shares = Shares((own,), (other, *known))
+        firsts.append(first := set(shares.next_tasks(tasks, bool)))
+        rest = [task for task in tasks if task not in first]
+        assert sorted(shares.next_tasks(rest, bool)) == rest
+    assert firsts[0].isdisjoint(firsts[1])
 
 
 def test_priority_comes_before_shares():
