@@ -7,19 +7,17 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cli.output.policy import usage_line
-from cli.output.render import cell_width, one_line, or_dash, pad, table, terminal_width, truncate
+from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import cause_lines, fitted, flag_texts, plain, queues, task_lines
 from cli.output.tree import list_
 from mesh.core.durations import span
 from mesh.core.report_texts import counted, model_name, model_outcomes, progress
 
-#: The length of the longest bar, in characters, and of what stands before it.
-_BAR: Final = 30
-_BAR_LABEL: Final = 23
 #: Tasks named in each list of a report.
 _TASKS_SHOWN: Final = 20
 _LANDINGS: Final = {
     "checked": "landed and checked",
+    "changed_tests": "checked with changed tests",
     "unchecked": "landed without a check",
     "no_changes": "without changes",
     "found": "found on the target unchecked",
@@ -29,7 +27,7 @@ _LANDINGS: Final = {
 
 
 def report(data: dict[str, Any]) -> str:
-    """Render `mesh report`: what needs a person, what is done, what was unusual, the cost."""
+    """Render `mesh report`: the goals, what needs a person, what is done or unusual, the cost."""
     if "queues" in data:
         return queues(data["queues"])
     # Older nodes send no `work`, and count checks as tasks.
@@ -39,16 +37,17 @@ def report(data: dict[str, Any]) -> str:
     when = f" since {data['since'][:10]}" if data["since"] else ""
     lines = [f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
     lines += [progress(work)] if "work" in data and work["tasks"] else []
+    lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
         lines += _causes(data["causes"], _behind(work))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
     lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
-    lines += _done([task for task in data["last"] if not task.get("is_check")], work["finished"])
-    lines += _listed(
-        f"goals{when}", data.get("goals", []), lambda goal: goal["judgement"]["summary"]
-    )
+    done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
+    lines += _done(done, work["finished"])
+    for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
+        lines += _remarks(title, [(task, text) for task in done for text in task.get(key, ())])
     lines += _listed(
         f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
     )
@@ -58,18 +57,35 @@ def report(data: dict[str, Any]) -> str:
         lines += ["", f"worked on more than once{when}: {data['duplicates']}"]
         for row in data["duplicated"][:_TASKS_SHOWN]:
             lines += task_lines("  ", row, column=f"{row['why']:<20}  ")
+    lines.append("")
     if data.get("usage", {}).get("runs"):
-        lines += ["", f"usage{when}: {usage_line(data['usage'])}"]
+        lines += [f"usage{when}: {usage_line(data['usage'])}"]
         lines += _models(data.get("models", []))
     lines += _contributions(work["by"])
-    lines += ["", "stages now:"] if counts else []
-    most, bar = max(counts.values(), default=1), min(_BAR, terminal_width() - _BAR_LABEL)
-    for status, count in counts.items():
-        lines.append(f"  {or_dash(status):<12} {count:>6}  {'█' * max(1, bar * count // most)}")
+    stages = ", ".join(f"{count:,} {or_dash(stage)}" for stage, count in counts.items())
+    lines += [f"stages now: {stages}"] if counts.keys() - {"done"} else []
     if data["estimate_s"]:
         lines += ["", f"estimated {span(data['estimate_s'])}, took {span(data['took_s'])}"]
     lines += [f"{name}: {total:,.2f}" for name, total in data["sums"].items()]
-    return fitted(lines)
+    return fitted(lines).rstrip()
+
+
+def _goals(data: dict[str, Any], when: str) -> list[str]:
+    def describe(goal: dict[str, Any]) -> str:
+        if (judged := goal.get("judgement")) is None:
+            done = f"{goal['done']} of {counted(goal['subtasks'], 'subtask')} done"
+            return f"open, {done if goal['subtasks'] else 'not planned yet'}"
+        unmet = [plain(it["text"]) for it in judged.get("criteria", ()) if it["is_met"] is False]
+        return str(judged["summary"]) + (f"; open: {truncate('; '.join(unmet), 200)}" * bool(unmet))
+
+    return _listed(f"goals{when}", [*data.get("goals", ()), *data.get("open_goals", ())], describe)
+
+
+def _remarks(title: str, remarks: list[tuple[dict[str, Any], str]]) -> list[str]:
+    lines = [f"  {task['short']}  {plain(text)}" for task, text in remarks[:_TASKS_SHOWN]]
+    if len(remarks) > _TASKS_SHOWN:
+        lines.append(f"  and {len(remarks) - _TASKS_SHOWN} more: mesh report --json")
+    return ["", f"{title}:", *lines] if lines else []
 
 
 def _causes(causes: list[dict[str, Any]], behind: list[str]) -> list[str]:
@@ -107,35 +123,40 @@ def _models(models: list[dict[str, Any]]) -> list[str]:
 
 
 def _contributions(rows: list[dict[str, Any]]) -> list[str]:
-    names = [f"{plain(row['who'])}{' (agent)' if row['is_agent'] else ''}" for row in rows]
-    width = max(map(cell_width, names), default=0)
-    lines = [
-        f"  {row['finished']:>6}  {pad(name, width)}  {span(row['took_s'])}"
-        for name, row in zip(names, rows, strict=True)
-    ]
-    return ["", "done by:", *lines] if rows else []
+    parts = (f"{plain(row['who'])} ({row['finished']:,} in {span(row['took_s'])})" for row in rows)
+    return [f"done by: {', '.join(parts)}"] if rows else []
 
 
 def landing_counts(data: dict[str, Any]) -> str:
     """Return how a period's tasks landed, in parentheses; nothing if none did."""
-    counts = data.get("landings", {}).items()
-    text = ", ".join(f"{count} {_LANDINGS.get(status, status)}" for status, count in counts)
+    landings, changed = data.get("landings", {}), data.get("changed_tests", 0)
+    counts = {"checked": 0, "changed_tests": changed, **landings}
+    counts["checked"] -= changed
+    text = ", ".join(f"{n} {_LANDINGS.get(status, status)}" for status, n in counts.items() if n)
     return text and f" ({'of the latest: ' if data['is_partial'] else ''}{text})"
 
 
 def _done(tasks: list[dict[str, Any]], total: int) -> list[str]:
     lines, shown = [], tasks[:_TASKS_SHOWN]
     for task in shown:
-        took = "" if task["took_s"] is None else span(task["took_s"])
         how = task["landing"]["summary"] if task.get("landing") else ""
         how = how or (f"landed on {task['landed_on']}" if task.get("landed_on") else "")
+        if task.get("line") and task["landing"] and task["landing"]["status"] == "no_changes":
+            how = "answered"
         how = ", ".join(filter(None, (plain(how), "flagged" if task.get("flags") else "")))
-        lines += task_lines("  ", task, how and f"  ({how})", column=f"{took:>7}  ")
+        lines += task_lines("  ", task, how and f"  ({how})")
         if pull := task.get("pull_request"):
             linked = f"{lines[-1]}  {pull['url']}"
             is_short = cell_width(linked) <= terminal_width()
             lines[-1:] = [linked] if is_short else [lines[-1], f"    {pull['url']}"]
-    if total > len(shown):
+        if line := plain(task.get("line", "")):
+            # An answer is all that its task has to show.
+            lines.append(
+                f"    {line if how == 'answered' else truncate(line, terminal_width() - 4)}"
+            )
+        if images := task.get("images"):
+            lines.append(f"    images: {plain(', '.join(image['name'] for image in images))}")
+    if total > len(shown) >= _TASKS_SHOWN:
         lines.append(f"  and {total - len(shown)} more: mesh list --stage done")
     return lines
 

@@ -140,7 +140,7 @@ def outcome_lines(outcome: Mapping[str, Any]) -> list[str]:
         lines += [
             f"{'':12}{one_line(line)}".rstrip() for line in (judged["evidence"] or "").splitlines()
         ]
-    return lines + [f"  flag      {text}" for text in flag_texts(outcome)]
+    return [*map(by_machine, lines)] + [f"  flag      {text}" for text in flag_texts(outcome)]
 
 
 def provenance(task: Mapping[str, Any]) -> list[str]:
@@ -148,7 +148,7 @@ def provenance(task: Mapping[str, Any]) -> list[str]:
     lines = [task_line(task), f"  author    {one_line(task['author'])}"]
     if run := task["run"]:
         names = ", ".join(filter(None, (run["by"], run["agent"], run["model"])))
-        lines.append(f"  agent     {one_line(names)} (run {run['run']})")
+        lines.append(f"  agent     {by_machine(one_line(names))} (run {run['run']})")
     return [*lines, *outcome_lines(task), ""]
 
 

@@ -207,7 +207,8 @@ class AgentOptions:
             # Unless it was typed, each review reads the clone's, which may change.
             is_typed = isinstance(tasks, GitWorkspace) and "setup" in clone_settings().typed
             setup = clone_settings().text("setup") if is_typed else None
-            return ReviewWorkspace(Path.cwd(), wanted, stopping, setup)
+            early_check = tasks.early_check if isinstance(tasks, GitWorkspace) else None
+            return ReviewWorkspace(Path.cwd(), wanted, stopping, setup, early_check)
         return GoalWorkspace(tasks, Path.cwd())
 
 

@@ -1,6 +1,23 @@
-"""Comparing a lander's check with those of a task's worker and of the project."""
+"""What workers and nodes both say about a lander's check."""
 
 from __future__ import annotations
+
+from typing import TypedDict
+
+
+class OldTests(TypedDict):
+    """
+    What a lander found of the existing test `files` that a task edited or `removed`.
+
+    Attributes:
+        outcome: `passed` or `failed` on the new code, or `unchecked` without `tests` or a check.
+        reason: Why the change was approved by someone who was shown that failure.
+    """
+
+    outcome: str
+    files: list[str]
+    removed: list[str]
+    reason: str | None
 
 
 def differences(check: str | None, *, worker: str | None, project: str | None) -> list[str]:

@@ -38,10 +38,12 @@ def model_name(model: Mapping[str, Any]) -> str:
 
 
 def model_outcomes(model: Mapping[str, Any]) -> str:
-    """Describe what became of a model's runs, as in `7 of 10 landed (70 %), 2 pending`."""
-    decided = model["landed"] + model["not_landed"]
+    """Describe what became of a model's runs, as in `7 landed, 3 failed or rejected, 2 pending`."""
+    failed = model.get("failed", model["not_landed"])
     parts = (
-        decided and f"{model['landed']:,} of {decided:,} landed ({model['percent_landed']} %)",
+        model["landed"] and f"{model['landed']:,} landed",
+        failed and f"{failed:,} failed or rejected",
+        model["not_landed"] > failed and f"{model['not_landed'] - failed:,} interrupted",
         model["pending"] and f"{model['pending']:,} pending",
         model["other"] and f"{model['other']:,} with nothing to land",
     )

@@ -188,6 +188,8 @@ class ChangeRecordArgs(TypedDict):
     base: str
     bases: tuple[str, ...]
     commit: str
+    tests: tuple[str, ...]
+    patch: str | None
     notes: str | None
 
 
@@ -479,6 +481,7 @@ class GateVerdictArgs(TypedDict):
     node: str
     findings: tuple[str, ...]
     reviewed: tuple[str, ...]
+    tests_reason: str | None
     commit: str | None
 
 
@@ -699,6 +702,7 @@ class LandingReceiptArgs(TypedDict):
     found: bool
     flaky: bool
     check_files: tuple[str, ...]
+    old_tests: tuple[tuple[str, Any], ...]
     upload: tuple[tuple[str, Any], ...]
 
 

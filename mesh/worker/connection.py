@@ -141,8 +141,8 @@ class Connection:
         try:
             return self._send(operation, arguments, timeout_s)
         except MeshError as error:
-            newer = legacy_node.DISPENSABLE.get(operation, "")
-            if error.code == UsageError.code and arguments.get(newer):
+            newer = next(filter(arguments.get, legacy_node.DISPENSABLE.get(operation, ())), None)
+            if error.code == UsageError.code and newer:
                 return self._call_once(operation, {**arguments, newer: None}, timeout_s=timeout_s)
             substitute = legacy_node.SUBSTITUTES.get(operation)
             if substitute is None or error.code != NotFound.code:

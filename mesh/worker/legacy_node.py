@@ -16,11 +16,13 @@ from mesh.core.workers import FREE_RELEASES_MAX, ClaimState
 Send = Callable[[str, Mapping[str, Any]], Any]
 
 _POLL_S: Final = 1.0
-#: The argument of an operation that nodes before 0.4.0 refuse, and that a worker can do without.
+#: The arguments that older nodes refuse, and that a worker can do without; the newest first.
 DISPENSABLE: Final = {
-    "change_begin": "command",
-    "landing_queue": "limit",
-    "landing_receipt": "project_check",
+    "change_begin": ("command",),
+    "change_record": ("tests", "patch"),
+    "gate_verdict": ("tests_reason",),
+    "landing_queue": ("limit",),
+    "landing_receipt": ("old_tests", "project_check"),
 }
 
 

@@ -241,6 +241,8 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
         "commit": require_commit(args["commit"]),
         "by": caller_name(context),
     }
-    write = SetRegister(task_id, NS_PLAIN, CHANGE, from_json(change))
+    evidence = {"tests": list(args["tests"]), "patch": args["patch"]}
+    stored = {**change, **{key: value for key, value in evidence.items() if value}}
+    write = SetRegister(task_id, NS_PLAIN, CHANGE, from_json(stored))
     await context.submit([write, *notes_writes(context, task_id, claim, args["notes"])])
     return change

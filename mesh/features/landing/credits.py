@@ -5,15 +5,17 @@ from __future__ import annotations
 from typing import TypedDict
 
 from capability.ids import WorknodeId
+from mesh.core.report_texts import by_machine
 from mesh.features.agents.attempt_notes import SUMMARY, notes_of, summary_of
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import Run, runs_of
 from mesh.features.landing.revert_records import original_of
+from mesh.features.policy.gates import review_gates
 from mesh.operations.args import LandingCreditsArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import ATTESTED, REVIEWED
-from mesh.worknode.gates import checked_task
+from mesh.worknode.gates import check_id
 from mesh.worknode.goals import is_goal
 from mesh.worknode.names import ancestors_of, title_of
 from mesh.worknode.resolve import resolve
@@ -44,7 +46,7 @@ async def show(context: Context, args: LandingCreditsArgs) -> Credits:
         "has_output": has_command_output(replica, task),
         "goal": None if goal is None else title_of(replica, goal),
         "agents": _agents(runs_of(replica, task)),
-        "reviewers": _reviewers(replica, task),
+        "reviewers": _reviewers(context, task),
     }
 
 
@@ -67,16 +69,18 @@ def _agents(runs: list[Run]) -> list[str]:
     )
 
 
-def _reviewers(replica: Replica, task: WorknodeId) -> list[str]:
+def _reviewers(context: Context, task: WorknodeId) -> list[str]:
     """Return the agent and the person who have approved the current delivery."""
-    store, delivery = replica.store, current_delivery(replica, task)
+    replica = context.node.replica
+    delivery = current_delivery(replica, task)
     if delivery is None:
         return []
     names = []
-    if ATTESTED in delivery.approvals:
-        checks = (child for child in store.siblings(task) if checked_task(store, child))
-        runs = [run for check in checks for run in runs_of(replica, check) if run.result]
-        names += _agents(sorted(runs, key=lambda run: run.claim.hlc)[-1:])
+    if attested := delivery.approvals.get(ATTESTED):
+        # A lander may see the verdict before the reviewer's usage and result.
+        names += _agents(runs_of(replica, check_id(task, delivery.attempt))[-1:])
+        if not names and review_gates(context, task):
+            names.append(by_machine(str(attested.data.get("by"))))
     if verdict := delivery.approvals.get(REVIEWED):
         names.append(str(verdict.data.get("by")))
     return names

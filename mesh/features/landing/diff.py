@@ -20,12 +20,15 @@ from mesh.features.landing.records import (
     change_of,
     commit_in,
     landing_of,
+    mapping_at,
     target_of,
 )
+from mesh.features.tasks.change import CHANGE
 from mesh.operations.args import DiffArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.files import CONTENT, META, ROLE, FileRecord, files_of
+from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
@@ -67,6 +70,10 @@ async def diff(context: Context, args: DiffArgs) -> DiffView:
     text, unavailable = None, "no patch is attached; workers attach one only with --land"
     if patch is not None:
         text, unavailable = await _read(context, patch)
+    elif change and change["commit"] == commit and "patch" in mapping_at(replica, task_id, CHANGE):
+        unavailable = (
+            "its patch is not stored; a worker whose disk was low attaches it once there is room"
+        )
     base = change["base"] if change and change["commit"] == commit else None
     checked: CheckView | None = None
     if check is not None:
@@ -133,6 +140,7 @@ def _evidence(
     if commit == delivered:
         # What is attached later cannot change what reviewers see.
         patch = _latest(replica, task_id, "patch", {commit}, workers, before=delivery.hlc)
+        patch = patch or _late_patch(replica, task_id, delivery)
     else:
         # An attempt after the delivery, or one that ran at the same time.
         patch = _latest(replica, task_id, "patch", {commit}, claimants)
@@ -141,6 +149,21 @@ def _evidence(
     check = _latest(replica, task_id, "check", commits, landers, after=delivery.hlc)
     early = _latest(replica, task_id, "check", commits, workers, before=delivery.hlc)
     return patch, check or (early if early and _is_confirmed(replica, early) else None)
+
+
+def _late_patch(replica: Replica, task_id: WorknodeId, delivery: Delivery) -> FileRecord | None:
+    """Return the patch whose digest its worker had recorded by the time of the delivery."""
+    cell = replica.store.cell(task_id, (NS_PLAIN, CHANGE, REGISTER))
+    stored = mapping_at(replica, task_id, CHANGE)
+    if (
+        not isinstance(cell, RegisterCell)
+        or cell.hlc > delivery.hlc
+        or replica.author_of(cell.dot) != replica.author_of(delivery.dot)
+        or stored.get("commit") != delivery.commit
+    ):
+        return None
+    files = files_of(replica.store, task_id)
+    return next((it for it in files if it.digest.hex() == stored.get("patch")), None)
 
 
 def _is_confirmed(replica: Replica, early: FileRecord) -> bool:

@@ -34,6 +34,7 @@ from mesh.features.landing.records import (
     Target,
     commit_in,
     describe,
+    expected_tests,
     is_same_repository,
     landing_key,
     require_commit,
@@ -79,6 +80,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
         key: Identifies its landing in the target's history. It is the same if two workers did the
             task concurrently.
         check: The check of its worker, if that is known.
+        tests: As in `expected_tests`; `tests_reason` is from a reviewer who saw them fail.
         lander: Who has claimed it; `is_held` means that this is not the caller.
         is_repair: It is meant to make a failing target pass.
         receipts: The commits for which landers have written a receipt.
@@ -91,6 +93,8 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     needs_check: bool
     check: str | None
     protect: list[str]
+    tests: list[str]
+    tests_reason: str | None
     is_held: bool
     lander: str | None
     is_repair: bool
@@ -184,6 +188,8 @@ def _queued(context: Context, task_id: WorknodeId) -> QueuedDelivery:
         "needs_check": target["checked"],
         "check": target["check"],
         "protect": target["protect"],
+        "tests": expected_tests(replica, task_id, delivery.commit),
+        "tests_reason": delivery.tests_reason,
         "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
         "lander": None if claim is None else holder_name(context, claim),
         **delivered_change(context, task_id, delivery),

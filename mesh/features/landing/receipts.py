@@ -14,6 +14,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_WORK
 from crdt.hlc import milliseconds
+from mesh.core.checks import OldTests
 from mesh.core.writes import Append, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.records import (
@@ -29,7 +30,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log
-from mesh.worknode.text import from_json, iso, to_json
+from mesh.worknode.text import Json, from_json, iso, to_json
 
 _LOG: Final = "_receipts"
 #: Flagged files in one receipt, so that it fits in a field.
@@ -55,6 +56,7 @@ class Receipt(TypedDict):
         found: The work was on the target already, so the check ran after the push.
         flaky: The check failed once on this tree before it passed.
         check_files: The files that define the check and that the task changed.
+        old_tests: None if the task left existing tests alone, or its lander did not look.
     """
 
     commit: str
@@ -66,6 +68,7 @@ class Receipt(TypedDict):
     found: bool
     flaky: bool
     check_files: list[str]
+    old_tests: OldTests | None
     approvals: list[Approval]
     by: str
     node_id: str
@@ -100,10 +103,20 @@ def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArg
         "found": args["found"],
         "flaky": args["flaky"],
         "check_files": [name[-200:] for name in args["check_files"][:FILES_MAX]],
+        "old_tests": _old_tests(dict(args["old_tests"])),
         "approvals": {kind: it.data.get("by") for kind, it in delivery.approvals.items()},
         "by": caller_name(context),
     }
     return Append(task_id, NS_WORK, _LOG, from_json({k: v for k, v in receipt.items() if v}))
+
+
+def _old_tests(stored: Json) -> OldTests | None:
+    if not isinstance(stored, dict) or (outcome := text_in(stored.get("outcome"))) is None:
+        return None
+    files, removed = (texts_in(stored.get(key))[:FILES_MAX] for key in ("files", "removed"))
+    return OldTests(
+        outcome=outcome, files=files, removed=removed, reason=text_in(stored.get("reason"))
+    )
 
 
 def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
@@ -132,6 +145,7 @@ def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
                 "found": stored.get("found") is True,
                 "flaky": stored.get("flaky") is True,
                 "check_files": texts_in(stored.get("check_files")),
+                "old_tests": _old_tests(stored.get("old_tests")),
                 "approvals": [
                     {"kind": kind, "by": str(by)}
                     for kind, by in (approvals.items() if isinstance(approvals, dict) else ())

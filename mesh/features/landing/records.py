@@ -156,6 +156,12 @@ def change_of(replica: Readable, task_id: WorknodeId) -> Change | None:
     return {"repository": repository, "base": base, "bases": bases, "commit": commit, "by": by}
 
 
+def expected_tests(replica: Readable, task_id: WorknodeId, commit: Json) -> list[str]:
+    """Return its worker's `tests` if the task's *commit* edits or removes a file that matches."""
+    stored = mapping_at(replica, task_id, CHANGE)
+    return texts_in(stored.get("tests")) if stored.get("commit") == commit else []
+
+
 def describe(landing: Landing) -> str:
     """Return a line that names the merge commit and branch, for the task's `commits` field."""
     return f"{landing['commit'][:12]} landed on {landing['branch']}"

@@ -203,6 +203,8 @@ def _report_lines(report: handlers.Report) -> Iterator[str]:
     urgent = [cause for cause in report["causes"] if cause["needs_person"]]
     urgent.sort(key=lambda cause: (not cause["is_alert"], -(cause["holds_up"] or 0)))
     since = (report["since"] or "")[:16].replace("T", " ")
+    for goal in report["goals"][:_LISTED_MAX]:
+        yield f"goal {_named(goal)}: {goal['judgement']['summary']}"
     yield f"done since {since} UTC: {report['work']['finished']}"
     if report["usage"]["runs"]:
         yield f"usage: {_usage(report['usage'])}"

@@ -30,6 +30,7 @@ class ModelTotals(TypedDict):
 
     Attributes:
         landed: Runs whose work is the result of a task that is done.
+        failed: Those of `not_landed` that failed or were rejected. The others were interrupted.
         pending: Runs that are under way, or whose delivery still waits.
         other: Runs with nothing to land: reviews, plans, verdicts, and work without changes.
         percent_landed: The share of `landed` in the runs that are neither `pending` nor `other`.
@@ -40,6 +41,7 @@ class ModelTotals(TypedDict):
     usage: Usage
     landed: int
     not_landed: int
+    failed: int
     pending: int
     other: int
     percent_landed: int | None
@@ -57,6 +59,7 @@ def percent(part: int, whole: int) -> int | None:
 class _Model:
     usage: UsageSum = field(factory=UsageSum)
     fates: Counter[int] = field(factory=Counter)
+    failed: int = 0
 
 
 @define
@@ -76,6 +79,7 @@ class WorkTotals:
             model = self._models[run.program, run.model]
             model.usage.add(run.used)
             model.fates[run.fate] += 1
+            model.failed += run.has_failed and run.fate == Fate.NOT_LANDED
 
     def add_finished(self, done: Completion) -> None:
         self._finished[done.actor, done.is_agent] += 1
@@ -110,6 +114,7 @@ class WorkTotals:
                     "usage": model.usage.total(),
                     "landed": landed,
                     "not_landed": not_landed,
+                    "failed": model.failed,
                     "pending": model.fates[Fate.PENDING],
                     "other": model.fates[Fate.OTHER],
                     "percent_landed": percent(landed, landed + not_landed),

@@ -3,27 +3,40 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
+from mesh.features.landing.pull_requests import PullRequestView
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.revert_records import original_of
-from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.reporting.outcomes import (
+    DeliveryOutcome,
+    Flag,
+    LandingView,
+    has_changed_tests,
+    outcome_of,
+)
+from mesh.features.reporting.remarks import Remarks, remarks_on
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
+from mesh.worknode.gates import checked_task
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.stage import Stage
+from mesh.worknode.task_state import CANCELLED, COMPLETED
 from mesh.worknode.text import id_bytes, iso
 
 #: The latest completed tasks that are read, and as many others.
 READ_MAX: Final = 1_000
+#: The completed tasks whose summaries are read, and those that are listed in any case.
+REMARKS_MAX: Final = 200
+LISTED_MAX: Final = 20
 
 
 class FlaggedTask(WorknodeRef):
@@ -54,12 +67,29 @@ class JudgedGoal(WorknodeRef):
     judgement: Judgement
 
 
+class DoneTask(WorknodeRef, Remarks):
+    """A completed task that is neither a goal nor a check."""
+
+    at: str
+    landing: LandingView | None
+    flags: list[Flag]
+    pull_request: PullRequestView | None
+
+
+class OpenGoal(WorknodeRef):
+    """A goal without a verdict, and how many of its `subtasks` are `done`."""
+
+    subtasks: int
+    done: int
+
+
 class Account(TypedDict):
     """
     What became of the deliveries of a period.
 
     `landings` counts the completed tasks by `LandingStatus`. If `is_partial`, there were too many
-    tasks, and only the latest are covered.
+    tasks, and only the latest are covered. `changed_tests` is how many of the checked ones fail the
+    old tests. `finished_work` has the latest tasks, and earlier ones with assumptions or notes.
     """
 
     landings: dict[str, int]
@@ -67,6 +97,9 @@ class Account(TypedDict):
     returned: list[ReturnedTask]
     reverted: list[RevertedTask]
     goals: list[JudgedGoal]
+    open_goals: list[OpenGoal]
+    finished_work: list[DoneTask]
+    changed_tests: int
     is_partial: bool
 
 
@@ -87,30 +120,27 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
     if own is not None and own.is_task:
         is_counted = not own.is_open and since_ms <= own.ended_ms <= until_ms
         (done if is_counted else rest).append((own.ended_ms, root))
-    goals = _goals(node.replica, filter(inside(node.replica.store, root), node.tasks.goals()))
-    reverted = list[RevertedTask]()
-    for _, task in done:
+    open_goals = list(filter(inside(node.replica.store, root), node.tasks.goals()))
+    goals, reverted = _goals(node.replica, open_goals), list[RevertedTask]()
+    work, changed_tests = list[DoneTask](), 0
+    for ended_ms, task in done:
         reverted += _reverted_by(context, task)
         goals += _goals(node.replica, [task])
         outcome = outcome_of(node.replica, task)
         if outcome["landing"] is not None:
             statuses[outcome["landing"]["status"]] += 1
+            changed_tests += has_changed_tests(
+                outcome["landing"]["status"], outcome["landing"]["receipt"]
+            )
+        if len(work) < REMARKS_MAX and not (
+            outcome["judgement"] or checked_task(node.replica.store, task)
+        ):
+            work.append(_done(node.replica, task, ended_ms, outcome))
         if outcome["flags"]:
             flagged.append({**reference(node.replica, task), "flags": outcome["flags"]})
         await slices.next()
     for _, task in (*rest, *done):
-        returns = [
-            r for r in returns_of(node.replica, task) if iso(since_ms) <= r["at"] <= iso(until_ms)
-        ]
-        if returns:
-            returned.append(
-                {
-                    **reference(node.replica, task),
-                    "stage": node.tasks.stage(task, node.now().wall_ms),
-                    "returns": dict(Counter(one["cause"] for one in returns)),
-                    "reason": returns[-1]["reason"].removeprefix("Not landed: ").partition("\n")[0],
-                }
-            )
+        returned += _returned(context, task, since_ms, until_ms)
         await slices.next()
     return {
         "landings": {status: statuses[status] for status in LandingStatus if statuses[status]},
@@ -118,8 +148,55 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         "returned": returned,
         "reverted": reverted,
         "goals": goals,
+        "open_goals": list(_unjudged(context, open_goals)),
+        "finished_work": [
+            it
+            for at, it in enumerate(work)
+            if at < LISTED_MAX or it["assumed"] or it["review_notes"]
+        ],
+        "changed_tests": changed_tests,
         "is_partial": max(count, others) > READ_MAX,
     }
+
+
+def _returned(
+    context: Context, task: WorknodeId, since_ms: int, until_ms: int
+) -> Iterator[ReturnedTask]:
+    node = context.node
+    returns = [
+        r for r in returns_of(node.replica, task) if iso(since_ms) <= r["at"] <= iso(until_ms)
+    ]
+    if returns:
+        yield {
+            **reference(node.replica, task),
+            "stage": node.tasks.stage(task, node.now().wall_ms),
+            "returns": dict(Counter(one["cause"] for one in returns)),
+            "reason": returns[-1]["reason"].removeprefix("Not landed: ").partition("\n")[0],
+        }
+
+
+def _done(replica: Replica, task: WorknodeId, ended_ms: int, outcome: DeliveryOutcome) -> DoneTask:
+    return {
+        **reference(replica, task),
+        **remarks_on(replica, task),
+        "at": iso(ended_ms),
+        "landing": outcome["landing"],
+        "flags": outcome["flags"],
+        "pull_request": outcome["pull_request"],
+    }
+
+
+def _unjudged(context: Context, goals: Iterable[WorknodeId]) -> Iterator[OpenGoal]:
+    replica, backlog = context.node.replica, context.node.tasks
+    for goal in goals:
+        if judgement_of(replica, goal) is None:
+            rows = filter(None, map(backlog.row, replica.store.siblings(goal)))
+            statuses = [row.status for row in rows if row.is_task and row.status != CANCELLED]
+            yield {
+                **reference(replica, goal),
+                "subtasks": len(statuses),
+                "done": statuses.count(COMPLETED),
+            }
 
 
 def _reverted_by(context: Context, revert: WorknodeId) -> list[RevertedTask]:

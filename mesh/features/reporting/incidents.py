@@ -39,6 +39,7 @@ _CODES: Final = frozenset(
         "despite_rejection",
         "despite_reopening",
         "check_failed",
+        "tests_unreviewed",
         "instructions_changed",
         "left_out",
     }

@@ -18,7 +18,8 @@ from mesh.features.landing.receipts import (
     receipt_of,
     receipts_of,
 )
-from mesh.features.landing.records import landing_of, target_of
+from mesh.features.landing.records import expected_tests, landing_of, target_of
+from mesh.features.landing.revert_records import original_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
 from mesh.replica.replica import Replica
@@ -47,6 +48,10 @@ class Flag(TypedDict):
         "check_failed",
         "check_changed",
         "check_differs",
+        "tests_changed",
+        "tests_unreviewed",
+        "tests_removed",
+        "tests_not_run",
         "flaky",
         "no_verdict",
         "instructions_changed",
@@ -91,15 +96,23 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     flags = [
         *_decision_flags(replica, task_id),
         *_landing_flags(replica, task_id, receipt),
+        *_test_flags(replica, task_id, landing["merged"], receipt),
         *_run_flags(replica, task_id),
     ]
     return {"landing": view, "flags": flags, "pull_request": pull, "judgement": judged}
 
 
+def has_changed_tests(status: LandingStatus, receipt: Receipt | None) -> bool:
+    """Whether a landing is checked, but fails the old tests."""
+    old = receipt["old_tests"] if receipt and status is LandingStatus.CHECKED else None
+    return old is not None and old["outcome"] == "failed"
+
+
 def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str:
     match status:
         case LandingStatus.CHECKED:
-            return f"landed on {branch}, checked"
+            changed = " with changed tests" if has_changed_tests(status, receipt) else ""
+            return f"landed on {branch}, checked{changed}"
         case LandingStatus.UNCHECKED:
             return f"landed on {branch} without a check"
         case LandingStatus.NO_CHANGES:
@@ -141,6 +154,29 @@ def _landing_flags(
         yield {"code": "check_differs", "message": f"another check: its lander {text}"}
     if receipt["flaky"]:
         yield {"code": "flaky", "message": "flaky: the check failed once, then passed"}
+
+
+def _test_flags(
+    replica: Replica, task_id: WorknodeId, merged: str | None, receipt: Receipt | None
+) -> Iterator[Flag]:
+    old = receipt["old_tests"] if receipt else None
+    if old is None:
+        if merged and expected_tests(replica, task_id, receipt["delivered"] if receipt else merged):
+            yield {
+                "code": "tests_not_run",
+                "message": "it edits tests, and the old ones were not run",
+            }
+    elif old["outcome"] == "failed":
+        text = f"changed tests: {', '.join(old['files'])}"
+        if reason := old["reason"] or (original_of(replica, task_id) and "it is a revert"):
+            yield {"code": "tests_changed", "message": f"{text}; reason: {reason}"}
+        else:
+            yield {
+                "code": "tests_unreviewed",
+                "message": f"{text}; no reviewer saw the old ones fail",
+            }
+    elif old["removed"]:
+        yield {"code": "tests_removed", "message": f"removes tests: {', '.join(old['removed'])}"}
 
 
 def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:

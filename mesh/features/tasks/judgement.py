@@ -17,7 +17,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import WRITE
 from crdt.hlc import milliseconds
-from mesh.core.errors import Conflict, Denied
+from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.writes import ReleaseTask, SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery, last_failure, writer_for
@@ -285,6 +285,13 @@ async def record_met(
             f"task {short} is not a goal that you are judging",
             hint=f"to accept a goal yourself: mesh review {short} --approve",
         )
+    wanted = str(read_fields(replica, goal).register(NS_PLAIN, "acceptance_criteria") or "")
+    for criterion in criteria_in(wanted, evidence or "", default=True):
+        if not criterion["is_met"]:
+            raise Precondition(
+                f"the verdict on {short} is MET, but leaves {criterion['text']!r:.80} unticked",
+                hint="tick every criterion, or propose further subtasks",
+            )
     is_current = basis == basis_of(replica, goal) and not replanning.open_subtasks(
         context.node, goal
     )

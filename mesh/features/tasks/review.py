@@ -56,7 +56,7 @@ from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
 from mesh.operations.context import Context
 from mesh.worknode.delivery import ATTESTED, LAND, OVERRIDE, QUESTION, REVIEWED, Verdict
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, check_id, checked_task, lineage
-from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.deliveries import TESTS_REASON, Delivery
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
@@ -302,7 +302,7 @@ def _pending_delivery(context: Context, task_id: WorknodeId) -> Delivery:
 
 
 async def _record(
-    context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str]
+    context: Context, task_id: WorknodeId, name: Verdict, findings: Sequence[str], **more: str
 ) -> None:
     """
     Record a reviewer's or validator's decision on a task's delivery.
@@ -311,7 +311,7 @@ async def _record(
     approval or must land.
     """
     delivery = _pending_delivery(context, task_id)
-    verdict = writer_for(context, task_id).reviewed(name, caller_name(context), findings)
+    verdict = writer_for(context, task_id).reviewed(name, caller_name(context), findings, **more)
     if findings:
         reason = _rejection(context, findings)
         await reject_delivery(context, task_id, reason, *verdict, _comment(task_id, reason))
@@ -431,7 +431,8 @@ async def gate_verdict(context: Context, args: GateVerdictArgs) -> WorknodeSumma
         )
     context.node.tasks.claiming.append(check)
     try:
-        await _record(context, task_id, ATTESTED, _shortened(args["findings"]))
+        more = {TESTS_REASON: args["tests_reason"]} if args["tests_reason"] else {}
+        await _record(context, task_id, ATTESTED, _shortened(args["findings"]), **more)
     finally:
         context.node.tasks.claiming.remove(check)
     return context.response(task_id)

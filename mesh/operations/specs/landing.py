@@ -172,6 +172,16 @@ _STEPS: Final = (
         Argument("bases", "texts", default=(), help="The commits that `base` merges, if several."),
         _text("commit", "The latest git commit of the agent's work on the task.", required=True),
         Argument(
+            "tests",
+            "texts",
+            default=(),
+            bytes_max=1_024,
+            help="The project's `tests`, if the work edits or removes a file that matches.",
+        ),
+        _text(
+            "patch", "The SHA-256 of the work's patch, by which it counts if it is stored later."
+        ),
+        Argument(
             "notes",
             bytes_max=12_000,
             help="Text to append to the result summary that the agent reported.",
@@ -277,6 +287,12 @@ _STEPS: Final = (
         _flag("found", "The commit is on the target already."),
         _flag("flaky", "The check failed once before it passed."),
         Argument("check_files", "texts", default=(), help="Changed files that define the check."),
+        Argument(
+            "old_tests",
+            "pairs",
+            default=(),
+            help="The `outcome`, `files`, `removed` and `reason` of changed tests.",
+        ),
         Argument(
             "upload",
             "pairs",

@@ -176,6 +176,11 @@ GATES: Final = Family(
                     "reviewed", "texts", default=(), help="The gates that an agent has reviewed."
                 ),
                 Argument(
+                    "tests_reason",
+                    bytes_max=4_000,
+                    help="Why the reviewer approves, having been shown that the old tests fail.",
+                ),
+                Argument(
                     "commit",
                     bytes_max=64,
                     help="The delivery's git commit on which the gates were run.",

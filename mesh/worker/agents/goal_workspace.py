@@ -44,6 +44,14 @@ def goal_prompt(task: Mapping[str, Any], brief: Mapping[str, Any], notes: str = 
     return (judging_prompt if is_judge else planning_prompt)(task, brief, notes)
 
 
+def _flags(client: Client, subtask: EndedSubtask) -> list[str]:
+    """Return what is unusual about a subtask's landing, such as changed tests."""
+    shown: Mapping[str, Any] = (
+        client.call("show", {"node": subtask["id"]}) if subtask["landed_on"] else {}
+    )
+    return [flag["message"] for flag in shown.get("flags", ())]
+
+
 @frozen
 class GoalWorkspace:
     """
@@ -99,6 +107,7 @@ class GoalWorkspace:
                     job(folder_notes(commit, self.folder)), purpose, repository, commit
                 )
             work = judging["subtasks"]
+            brief = {**brief, "flags": {it["id"]: _flags(client, it) for it in work}}
             missing = list(self._missing(client, repository, commit, work, is_fresh=is_fresh))
             if repository is None or commit is None:
                 judge = Judge(job(folder_notes(None, self.folder)), judging, None)

@@ -62,7 +62,7 @@ _REMINDER: Final = """\
 Your last message had no clear verdict. Do no further work. Repeat your evidence for each \
 criterion. Then end either with a paragraph that starts with `MET:`, if every criterion holds \
 without reservation, or with a JSON array of further subtasks. `MET:` does not count in a message \
-that also has subtasks, or words such as "not met"."""
+that also has subtasks, an unticked criterion, or words such as "not met"."""
 
 
 @frozen
@@ -114,13 +114,15 @@ def judging_prompt(task: Mapping[str, Any], brief: Mapping[str, Any], notes: str
         task,
         {**brief, "prerequisites": others},
         notes,
-        subtasks=section("The subtasks", _subtasks(judging, summaries)),
+        subtasks=section("The subtasks", _subtasks(judging, summaries, brief.get("flags", {}))),
         rejected=rejected_section(planning),
         finish=section("How to finish", [opening + breakdown_format(planning) + last + _UNABLE]),
     )
 
 
-def _subtasks(judging: Judging, summaries: Mapping[str, str | None]) -> Iterator[str]:
+def _subtasks(
+    judging: Judging, summaries: Mapping[str, str | None], flags: Mapping[str, list[str]]
+) -> Iterator[str]:
     subtasks = judging["subtasks"]
     most = max(_SUMMARIES_CHARACTERS_MAX // max(len(subtasks), 1), _SUMMARY_CHARACTERS_MIN)
     for task in subtasks:
@@ -131,3 +133,4 @@ def _subtasks(judging: Judging, summaries: Mapping[str, str | None]) -> Iterator
         state = f"{task['status']}, commit {commit[:12]}" if commit else task["status"]
         label = f'{task["short"]} "{task["title"]}" ({state})'
         yield item(label, text if len(text) <= most else f"{text[:most]}…")
+        yield from (f"  - Flag: {' '.join(flag.split())}" for flag in flags.get(task["id"], ()))

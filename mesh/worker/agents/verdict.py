@@ -34,6 +34,12 @@ _LABEL: Final = rf"(?i:(?:final )?(?:verdict|status|result|outcome|decision)){_C
 _SEPARATOR: Final = r"[ \t]{0,2}(?:[:\uff1a\u2013\u2014]|-{1,2}(?!\w)|[.!](?!\w)|(?=\r?$))"
 #: A choice that was not taken, in a list of check boxes.
 _UNTICKED: Final = re.compile(r"(?:\[ \]|☐).*")
+#: A criterion that a judge has left open, as opposed to the unused half of a form.
+_OPEN_CRITERION: Final = re.compile(
+    r"^[ \t|*_]*(?:[-*+•]|\d{1,3}[.)])?[ \t*_`]*(?:\[[ \u00a0?~-]?\]|[☐❌✗✘])"
+    r"(?![\W_]*(?i:(?:not[ _-]|un)met)\b)[ \t*_`|]+\S",
+    re.MULTILINE,
+)
 _LISTED: Final = re.compile(r"[ \t]*(?:[-*+•] |\d+[.)] |>)")
 _INDENTED: Final = re.compile(r" {4}| {0,3}\t")
 
@@ -180,6 +186,7 @@ def _judgement(answer: str, mentions: list[_Mention], success: str) -> _Mention 
         withdrawn
         or any(quotation["open"] is not None for quotation in quotations)
         or _DENIALS[success].search(_UNTICKED.sub("", answer))
+        or (success == JUDGE_WORDS[0] and _OPEN_CRITERION.search(CODE_BLOCK.sub("", answer)))
     )
     return standing[-1] if standing and not is_doubtful else None
 

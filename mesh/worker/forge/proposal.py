@@ -154,6 +154,7 @@ class Proposal:
         if candidate.check_files:
             listed = text.block("\n".join(candidate.check_files))
             remarks.append(f"**This changes files that define the check:**\n\n{listed}")
+        remarks += text.on_old_tests(candidate.old_tests)
         check, short = command_of(self.judge.merger.check), self.delivery["short"]
         brief = self._brief
         # A forge may make the description the message of a commit.

@@ -13,6 +13,7 @@ import textwrap
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
+from mesh.core.checks import OldTests
 from mesh.worker.git.task_branch import one_line
 from mesh.worker.inert_text import BREAK, REFERENCE, inert
 from mesh.worker.shell import mask
@@ -80,6 +81,24 @@ def block(text: str) -> str:
 
 def title(text: str, short: str) -> str:
     return inert(one_line(text))[:250] or f"Task {short}"
+
+
+def on_old_tests(found: OldTests | None) -> list[str]:
+    """Return the remarks on a delivery's changes to existing tests."""
+    if found is None or not found["files"]:
+        return []
+    if found["outcome"] == "failed":
+        reason = found["reason"]
+        return [
+            "**Checked with changed tests.** The check fails with these files as they were:",
+            block("\n".join(found["files"])),
+            f"Its reviewer's reason:\n\n{block(reason)}"
+            if reason
+            else "No reviewer has seen that.",
+        ]
+    passed = ["It also passes with the tests as they were."] * (found["outcome"] == "passed")
+    removed = ["**This removes test files:**", block("\n".join(found["removed"]))]
+    return passed + (removed if found["removed"] else [])
 
 
 def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> dict[str, str]:

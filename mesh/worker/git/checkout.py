@@ -20,6 +20,7 @@ from mesh.worker.git.checkpoints import Checkpoints
 from mesh.worker.git.process import GitError, valid_unicode
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import TaskBranch
+from mesh.worker.git.touched_tests import touched_tests
 from mesh.worker.git.worktree import name_files
 from mesh.worker.protocols import Assignment, Call, Outcome, Report
 from mesh.worker.services import Services
@@ -46,6 +47,7 @@ class GitCheckout:
         briefing: Notes on the worktree's state, for the agent's prompt.
         conflicts: The files that had conflicts when the attempt started.
         check: Returns the report of finished work as it stands after any check before delivery.
+        tests: The patterns of the project's test files.
         resources: Holds the task's lock until the attempt has finished.
     """
 
@@ -59,6 +61,7 @@ class GitCheckout:
     check: Callable[[Change, Report], Report] = lambda _, report: report
     resources: ExitStack = field(factory=ExitStack)
     services: Services = field(factory=Services, kw_only=True)
+    tests: tuple[str, ...] = field(default=(), kw_only=True)
     _mutex: threading.Lock = field(init=False)
     _is_finished: bool = False
     _checkpoints: Checkpoints = field(factory=Checkpoints)
@@ -124,19 +127,22 @@ class GitCheckout:
             elif not files:
                 branch.notes.append("No changes.")
         branch.close()
+        found: dict[str, object] = {}
         if self.remote is not None and commit != self.base:
             self._publish(self.remote, commit)
             if report.outcome is Outcome.DONE and files:
                 report = self.check(change, report)
             if report.outcome is Outcome.DONE and files:
-                uploads = evidence.patch_uploads(
+                uploads, found["patch"] = evidence.patch_uploads(
                     repository, self.assignment.client, self._task, change.base, commit
                 )
                 report = evolve(report, records=(*uploads, *report.records))
+                if touched_tests(repository, change.base, commit, self.tests).existing:
+                    found["tests"] = list(self.tests)
         notes = "\n".join(branch.notes)
         for note in branch.notes:
             self.assignment.client.echo(f"{self.assignment.task['short']}: {note}")
-        record = Call("change_record", self._record(change, notes))
+        record = Call("change_record", self._record(change, notes) | found)
         if report.outcome is Outcome.DONE:
             report = evolve(report, text="\n\n".join(filter(None, (report.text.rstrip(), notes))))
         listed = [valid_unicode(name) for name in files] if len(files) <= ITEMS_MAX else None

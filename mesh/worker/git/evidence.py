@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 import tempfile
 from collections.abc import Iterable, Mapping
 from typing import Final
@@ -31,10 +32,10 @@ def is_shared(repository: Repository) -> bool:
 
 def patch_uploads(
     repository: Repository, client: Client, task: str, base: str, commit: str
-) -> tuple[Call, ...]:
-    """Return the call that attaches a patch, if any. It must be the first call of its entry."""
+) -> tuple[tuple[Call, ...], str | None]:
+    """Return any call that attaches a patch, which must be first in its entry, and its digest."""
     if not is_shared(repository):
-        return ()
+        return (), None
     with tempfile.NamedTemporaryFile(dir=repository.state) as file:
         repository.git(*PATCH_OPTIONS, f"--output={file.name}", base, commit)
         patch = file.read(PATCH_BYTES_MAX + 1)
@@ -42,13 +43,15 @@ def patch_uploads(
     if len(patch) > PATCH_BYTES_MAX:
         patch, meta["truncated"] = patch[: patch.rfind(b"\n", 0, PATCH_BYTES_MAX) + 1], "yes"
     text = mask(patch.decode(errors="replace"))
-    return _uploads(client, task, "change.patch", text, meta=meta)
+    return _uploads(client, task, "change.patch", text, meta=meta), hashlib.sha256(
+        text.encode()
+    ).hexdigest()
 
 
 def check_uploads(
     repository: Repository, client: Client, task: str, commit: str, check: ShellResult
 ) -> tuple[Call, ...]:
-    """Like `patch_uploads`, for the output of a check."""
+    """Return any call that attaches the output of a check."""
     if not is_shared(repository):
         return ()
     meta = {"commit": commit, "command": mask(check.command)[:1_000], "code": str(check.code)}

@@ -48,6 +48,7 @@ class GitWorkspace:
         check: The command that deliveries must pass before they land.
         protect: The patterns of the files whose changes any lander must hold for a person.
         stacks: Whether tasks may start on prerequisites that wait to land.
+        tests: The patterns of the project's test files.
         early_check: Checks work whose delivery would wait.
         on_fetched: Called before a worktree is set up, and may change these settings.
     """
@@ -59,6 +60,7 @@ class GitWorkspace:
     remote: Remote | None = None
     check: str | None = None
     protect: tuple[str, ...] = ()
+    tests: tuple[str, ...] = field(default=(), kw_only=True)
     needs_pull_request: bool = False
     stacks: bool = False
     early_check: EarlyCheck | None = None
@@ -173,6 +175,7 @@ class GitWorkspace:
             assignment, branch, change, self.identity, self.remote, briefing, unresolved, check
         )
         checkout.services = evolve(self.shell.services, may_fail=failure is not None)
+        checkout.tests = self.tests
         return checkout
 
     def _start_failure(self, worktree: Worktree) -> str | None:

@@ -9,6 +9,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from mesh.worker.git.repository import Repository
+from mesh.worker.landing.manifests import MANIFESTS, only_dependencies_differ
 
 #: Names of files that select or configure tests, in any folder.
 _NAMES: Final = (
@@ -24,13 +25,18 @@ _SEARCHED_MAX: Final = 8
 
 
 def check_files(
-    repository: Repository, tip: str, changed: Sequence[str], commands: Iterable[str]
+    repository: Repository,
+    tip: str,
+    changed: Sequence[str],
+    commands: Iterable[str],
+    merge: str | None = None,
 ) -> list[str]:
     """
     Return those *changed* files that define *commands*, as they were at *tip*.
 
     These are the files that the commands name, the shell scripts that those or the Makefile or
-    `package.json` name, and the usual configuration files. Tests themselves are not among them.
+    `package.json` name, and the usual configuration files. Tests themselves are not among them,
+    nor are manifests in which *merge* changes only dependencies.
     """
     named = _paths(" ".join(commands))
     if "pre-commit" in named:
@@ -44,7 +50,15 @@ def check_files(
         path
         for path in changed
         if path in named or any(fnmatchcase(posixpath.basename(path), name) for name in _NAMES)
+        if not (merge and _keeps_settings(repository, path, tip, merge))
     ]
+
+
+def _keeps_settings(repository: Repository, path: str, *commits: str) -> bool:
+    if (name := posixpath.basename(path)) not in MANIFESTS:
+        return False
+    old, new = (repository.git.run("cat-file", "blob", f"{commit}:{path}") for commit in commits)
+    return old.code == new.code == 0 and only_dependencies_differ(name, old.output, new.output)
 
 
 def _paths(text: str) -> set[str]:

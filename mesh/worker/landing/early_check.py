@@ -20,8 +20,10 @@ from mesh.worker.git import evidence
 from mesh.worker.git.change import Change
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.repository import Busy
+from mesh.worker.git.touched_tests import touched_tests
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
+from mesh.worker.landing.old_tests import Finding, run_old_tests
 from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.outcome_sender import note_call
@@ -91,6 +93,20 @@ class EarlyCheck:
         if is_fault:
             return evolve(report, outcome=Outcome.TASK_FAILED, text=outcome, is_judged=True)
         return evolve(report, records=(*report.records, note_call(assignment, "check", outcome)))
+
+    def old_tests(self, client: Client, change: Change) -> Finding | None:
+        """Run the old tests on a delivery, for its reviewer. Raises MeshError or OSError."""
+        target = self.lander.target
+        if not touched_tests(change.repository, change.base, change.commit, target.tests).existing:
+            return None
+        try:
+            with self._merger() as merger:
+                without, merge, _ = self._merges(client, merger, change)
+                return run_old_tests(
+                    TargetJudge(target, merger, client), without, merge, target.tests
+                )
+        finally:
+            self.on_end()
 
     @contextmanager
     def _merger(self) -> Iterator[Merger]:

@@ -99,7 +99,7 @@ class Reverter:
         except MeshError as error:
             client.echo(f"{task['short']}: not published yet: {error.message}")
         commits = change.base, change.commit
-        evidence.send(client, evidence.patch_uploads(remote.repository, client, key, *commits))
+        evidence.send(client, evidence.patch_uploads(remote.repository, client, key, *commits)[0])
         client.call("change_record", {**node, "base": change.base, "commit": change.commit})
         files = [valid_unicode(name) for name in change.files()]
         work = {"commit": change.commit, "files": files if len(files) <= ITEMS_MAX else None}

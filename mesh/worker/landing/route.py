@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from attrs import frozen
 
+from mesh.core.checks import OldTests
 from mesh.worker.landing.target import TargetJudge
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import Client
@@ -51,6 +52,7 @@ class Candidate:
     merge: str
     is_flaky: bool
     check_files: tuple[str, ...]
+    old_tests: OldTests | None = None
 
 
 class Destination(Protocol):

@@ -173,7 +173,7 @@ class GitSettings:
             workspace.needs_pull_request = True
         workspace.remote, workspace.check = lander.remote, self.check
         workspace.stacks = self.stack
-        workspace.protect = self.protect
+        workspace.protect, workspace.tests = self.protect, self.tests
         job = LandingJob(lander)
         if agent or self.stack:
             workspace.early_check = EarlyCheck(lander, to_writer is not None, job.restart_expecting)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, field
 
+from mesh.core.checks import OldTests
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
@@ -17,6 +18,7 @@ from mesh.worker.git.task_branch import name_files
 from mesh.worker.landing import waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.left_out import report_commits
+from mesh.worker.landing.old_tests import Finding, run_old_tests
 from mesh.worker.landing.other_checks import project_check
 from mesh.worker.landing.predictions import Key, Prediction, Predictions, key_of
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
@@ -343,7 +345,10 @@ class TurnRunner:
         assert self._vetted is not None
         start = merger.shell.services.start
         commands = filter(None, (merger.check, merger.setup, start) if merger.check else ())
-        flagged = check_files(remote.repository, self._tip, self._vetted.files, commands)
+        flagged = check_files(
+            remote.repository, self._tip, self._vetted.files, commands, self._merge
+        )
+        old_tests = self._old_tests()
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
         outcome = "passed" if merger.check else "unchecked"
@@ -356,13 +361,31 @@ class TurnRunner:
             details = {
                 "flaky": is_flaky,
                 "check_files": names,
+                "old_tests": old_tests and as_pairs(old_tests),
                 "upload": upload and as_pairs(upload),
             }
             self._write_receipt(self._merge, outcome=outcome, **details)
-        sent = self.destination.send(Candidate(self._tip, self._merge, is_flaky, tuple(names)))
+        sent = self.destination.send(
+            Candidate(self._tip, self._merge, is_flaky, tuple(names), old_tests)
+        )
         if isinstance(sent, Landed):
             self.predictions.pushed(delivery, sent.commit, merger.tree_of(sent.commit))
         return sent
+
+    def _old_tests(self) -> OldTests | None:
+        """Run the old tests on the merge. Raises Held for a repair that fails them."""
+        delivery, expected = self.delivery, self.delivery.get("tests", [])
+        patterns = [*self.judge.target.tests, *expected]
+        found = run_old_tests(self.judge, self._footing, self._merge, patterns)
+        if found is None:
+            # If the worker has edited tests, the target has had the same edits since.
+            return Finding("passed", (), ()).for_receipt() if expected else None
+        reason = delivery.get("tests_reason") if found.failure else None
+        if found.failure and delivery["is_repair"]:
+            why = f"the repair passes only because it changes tests: {name_files(found.files)}"
+            hold_for_review(self._client, delivery, found.files, why, patch="old tests")
+            reason = "a person approved this repair"
+        return {**found.for_receipt(), "reason": reason}
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
         """Record a receipt. Raises Conflict if the delivery may no longer land."""

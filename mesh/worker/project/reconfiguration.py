@@ -31,6 +31,7 @@ def follow_in_workspace(follower: Follower, workspace: GitWorkspace) -> None:
         if workspace.remote is not None:
             workspace.check = settings.text("check")
             workspace.protect = parse_protected(settings.protect)
+            workspace.tests = parse_protected(settings.entries("tests"))
             workspace.stacks = bool(settings.value("stack"))
 
     follower.listeners.append(apply)

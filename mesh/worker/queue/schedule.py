@@ -96,11 +96,13 @@ class Schedule:
 
     Attributes:
         passes: The trees that have passed, each with whether it failed first.
+        old_tests: The trees with old tests that were checked, each with its failure, if any.
     """
 
     passes: dict[str, bool] = field(factory=dict)
     trouble: Trouble | None = None
     window: int = WINDOW_MAX
+    old_tests: dict[str, str] = field(factory=dict, init=False)
     _blocked: dict[str, _Blocked] = field(factory=dict)
     _held: frozenset[str] = frozenset()
 

@@ -10,6 +10,7 @@ A *hold* returns a delivery from `landing` to `review`: it asks for verdicts tha
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 from crdt.cells import Dot
 from crdt.classes import frozen
@@ -17,6 +18,9 @@ from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
 from mesh.worknode.lifecycle.facts import Fact, Kind
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json
+
+#: The key of an approval by a reviewer who was shown that the old tests fail.
+TESTS_REASON: Final = "tests_reason"
 
 
 @frozen
@@ -83,6 +87,12 @@ class Delivery:
     @property
     def commit(self) -> Json:
         return self.document.get("commit")
+
+    @property
+    def tests_reason(self) -> str | None:
+        verdict = self.approvals.get(ATTESTED)
+        reason = verdict and verdict.data.get(TESTS_REASON)
+        return reason if isinstance(reason, str) else None
 
     @property
     def missing(self) -> frozenset[Verdict]:

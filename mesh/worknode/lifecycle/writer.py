@@ -23,7 +23,7 @@ from mesh.worknode.delivery import (
 )
 from mesh.worknode.gates import checked_task, gates_over
 from mesh.worknode.goals import COMPLETED_BY, DECISION, JUDGEMENT, is_goal
-from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.deliveries import TESTS_REASON, Delivery
 from mesh.worknode.lifecycle.facts import HISTORY, PREFIX_BYTES, Kind, encode_fact, member
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
 from mesh.worknode.store import STATUS, Store
@@ -96,7 +96,12 @@ class HistoryWriter:
     def reviewed(self, name: Verdict, by: str, findings: Sequence[str], **more: str) -> list[Write]:
         delivery = self.history.latest
         stored = {"by": by, "findings": findings, "delivered": delivery and delivery.document}
-        data = {"name": name, "by": by, "rejects": bool(findings) or None}
+        data = {
+            "name": name,
+            "by": by,
+            "rejects": bool(findings) or None,
+            TESTS_REASON: more.get(TESTS_REASON),
+        }
         fact = self.fact(Kind.REVIEWED, delivery, NS_APPROVAL, **data)
         return [*fact, self._set(name, {**stored, **more}, NS_APPROVAL)]
 

@@ -26,7 +26,10 @@ async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
   return response;
 }
 
-const post = async (path, body) => (await (await request(path, { method: 'POST', body })).json()).data;
+/** Name an author by its machine, without a process id, as `by_machine` does for the terminal. */
+const byMachine = (key, value) => (key === 'by' && typeof value === 'string' ? value.replace(/^(worker|lander)(?:-\d+)? \d+ at /, '$1 at ') : value);
+
+const post = async (path, body) => JSON.parse(await (await request(path, { method: 'POST', body })).text(), byMachine).data;
 
 export const call = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
 

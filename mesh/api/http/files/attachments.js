@@ -25,7 +25,7 @@ export const attachments = (task, files) => [
   h('label.upload', { 'data-key': 'upload' }, 'Attach files', h('input', { type: 'file', multiple: true, 'data-change': 'attach', 'data-node': task.id })),
 ];
 
-function preview({ id, name, size, media_type: type }) {
+export function preview({ id, name, size, media_type: type }) {
   if (IMAGES.has(type) && size <= IMAGE_BYTES_MAX) {
     return island('div.preview', id, async (element) => {
       const image = await createImageBitmap(await download(id));

@@ -8,6 +8,7 @@ import { external, pullBadge, pullText, stateIcon } from './pulls.js';
 /** The short name and the tone of each landing status. */
 const LANDINGS = {
   checked: ['checked', 'good'],
+  changed_tests: ['checked with changed tests', 'warn'],
   unchecked: ['without a check', 'warn'],
   no_changes: ['no changes', 'plain'],
   found: ['found unchecked', 'warn'],
@@ -25,7 +26,10 @@ const VERDICT_TONES = { met: 'good', not_met: 'bad', not_judged: 'plain' };
 
 export const tag = (text, tone, title) => h('span.tag', { 'data-tone': tone, title }, text);
 
-export const landingTag = ({ status, summary }) => tag(...(LANDINGS[status] ?? [status, 'plain']), sentence(summary));
+export function landingTag({ status, summary, receipt }) {
+  const hasChangedTests = status === 'checked' && receipt?.old_tests?.outcome === 'failed';
+  return tag(...(LANDINGS[hasChangedTests ? 'changed_tests' : status] ?? [status, 'plain']), sentence(summary));
+}
 
 export const verdictTag = ({ verdict, summary }) => tag(verdict.replace('_', ' '), VERDICT_TONES[verdict], sentence(summary));
 
@@ -50,7 +54,8 @@ export const judgement = ({ verdict, summary, by, at, commit, evidence, criteria
   evidence && markdown(evidence));
 
 /** Counts by landing status, as text. */
-export const landingCounts = (landings) => Object.entries(landings)
+export const landingCounts = ({ checked = 0, ...others }, changed) => Object.entries({ checked: checked - changed, changed_tests: changed, ...others })
+  .filter(([, number]) => number > 0)
   .map(([status, number]) => `${number.toLocaleString()} ${LANDINGS[status]?.[0] ?? status}`).join(', ');
 
 export const flagList = (flags = []) => flags.length > 0 && h('ul.flags', {},

@@ -6,9 +6,10 @@ import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { button, h } from './dom.js';
+import { doneCount, finishedWork, goalState } from './finished.js';
 import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
-import { flagList, isObstacle, landingCounts, landingTag, tag, verdictTag, waitText } from './outcomes.js';
+import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { models, progress } from './progress.js';
 import { stacked } from './pulls.js';
@@ -20,7 +21,7 @@ const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', check_failed: 'Failing work on the target' };
+const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', check_failed: 'Failing work on the target' };
 /** What a review is about, unless it is a delivery or a breakdown. */
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
 /** A longer absence starts a new visit. */
@@ -75,22 +76,20 @@ export async function overview({ under, since }) {
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
       report && progress(report),
       h('div.split', {},
-        panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
         h('div.stack', {}, summary && [
-          outcome('Done', 'done', ownWork(summary), 'Nothing was finished in this period.', (task) => landed(summary.outcomes[task.id])),
-          notes('Goals', summary.goals, ({ judgement }) => h('div.tags', {}, verdictTag(judgement))),
+          notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
+          finishedWork(summary),
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
           notes('Returned', summary.returned, returns),
           summary.failed.count > 0 && outcome('Failed', 'failed', summary.failed),
           summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
-          report && models(report),
-        ])),
+        ]),
+        h('div.stack.aside', {},
+          panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
+          report && models(report))),
       metrics(summary)),
   ];
 }
-
-/** The tasks that were done, without the checks of gates. */
-const ownWork = ({ done, checks, checks_done: checksDone }) => ({ count: done.count - checksDone, tasks: done.tasks.filter(({ id }) => !checks.includes(id)) });
 
 /** Give each review the number of tasks that wait for it, once the report has arrived. */
 function withHeldUp(reviews, report) {
@@ -115,8 +114,8 @@ function metrics(summary) {
     h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
   const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
-    figure('Done', (data) => ownWork(data).count.toLocaleString(), ({ usage, landings }) => [
-      `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(landings) && `; ${landingCounts(landings)}`]),
+    figure('Done', (data) => doneCount(data).toLocaleString(), ({ usage, landings, changed_tests: changed }) => [
+      `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(landings, changed) && `; ${landingCounts(landings, changed)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
     figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [
@@ -125,13 +124,9 @@ function metrics(summary) {
     ]));
 }
 
-const outcome = (title, stage, { count: total, tasks }, none, more = () => null) => panel(title, total,
-  total === 0 ? h('p.none', {}, none) : h('ul.rows', {},
-    tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task), more(task)), time(task.at))),
-    total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
-
-const landed = ({ landing, flags }) => (landing || flags.length > 0)
-  && h('div.tags', {}, landing && landingTag(landing), flags.length > 0 && tag('flagged', 'warn'));
+const outcome = (title, stage, { count: total, tasks }) => panel(title, total, h('ul.rows', {},
+  tasks.map((task) => h('li', { 'data-key': task.id }, stage && stageIcon(stage), h('div.body', {}, taskLink(task)), time(task.at))),
+  total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
 
 const returns = (task) => h('p.summary', {},
   Object.entries(task.returns).map(([cause, number]) => `${number} × ${cause}`).join(', '), `, now ${task.stage}: ${task.reason}`);

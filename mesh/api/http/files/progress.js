@@ -23,7 +23,8 @@ export function progress({ work }) {
 const COLUMNS = {
   Runs: ({ usage }) => usage.runs.toLocaleString(),
   Cost: ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)),
-  Landed: ({ percent_landed: share }) => (share == null ? '–' : `${share}%`),
+  Landed: ({ landed }) => landed.toLocaleString(),
+  Failed: ({ failed }) => failed.toLocaleString(),
 };
 
 export const models = (report) => report.models.length > 0 && panel('Models', null, h('table', {},

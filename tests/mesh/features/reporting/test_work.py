@@ -156,7 +156,7 @@ async def test_each_model_has_its_runs_cost_and_share_that_landed(anna):
         ["large", 1, 0, 1, 0, 100],
     ]
     assert [model["usage"]["cost_usd"] for model in report["models"]] == [3.25, 2]
-    assert "$2.00; 1 of 1 landed (100 %), 1 pending" in query.report(report)
+    assert "$2.00; 1 landed, 1 pending" in query.report(report)
     assert (await anna.do("report", until="2020-01-01"))["models"] == []
 
 

@@ -262,3 +262,24 @@ async def test_the_prompt_of_many_long_summaries_stays_small(tmp_path):
         for task in tasks:
             await anna.do("done", "worker", node=task, result=rng.randbytes(2_000).hex())
         assert len((await prompt_of(anna, goal)).encode()) < 12_000
+
+
+async def test_the_node_refuses_an_older_workers_contradiction(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        goal, _ = await worked_goal(anna := mesh.anna, judge=True)
+        await anna.do("update", node=goal, set=[["acceptance_criteria", "- Fast\n- Documented"]])
+        basis = (await begin_judging(anna, goal))["basis"]
+        with pytest.raises(Precondition, match="'Documented' unticked"):
+            await anna.do(
+                "done", PLANNER, node=goal, met=basis, result="- [x] Fast\n- [ ] Documented"
+            )
+        assert await verdict(anna, goal) is None
+
+
+async def test_a_judge_is_told_of_changed_tests(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        goal, _ = await worked_goal(anna := mesh.anna, judge=True)
+        brief = await anna.do("brief", node=goal)
+        flags = {brief["planning"]["judging"]["subtasks"][0]["id"]: ["changed tests: test_tax.py"]}
+        prompt = goal_prompt(await anna.do("show", node=goal), {**brief, "flags": flags})
+        assert "Flag: changed tests: test_tax.py" in prompt

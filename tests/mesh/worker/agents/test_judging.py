@@ -131,3 +131,11 @@ def test_a_judge_needs_the_landed_work_but_not_its_original_commits(running, tmp
     work(stale, AGENT, "--until-empty", "--land", "main")
     judgement = running.ok("show", goal)["judgement"]
     assert (judgement["verdict"], judgement["commit"]) == ("met", squashed.strip())
+
+
+@pytest.mark.parametrize("box", ["- [ ]", "  * [ ]", "2. []", "☐", "- ❌", "- **[ ]**", "| [ ] |"])
+def test_met_beside_an_unticked_criterion_is_asked_again(box):
+    again = read(f"- [x] Cached: code:1\r\n{box} Documented: no manual\r\n\r\nMET: it works.")
+    assert "unticked" in again.reminder
+    quoted = read(f"- [x] Cached\n\n```\n{box} a to-do\n```\n\nMET: it works.")
+    assert "met" in quoted.done_arguments

@@ -1,0 +1,37 @@
+// The overview's account of goals and finished tasks. It shows what `mesh report` prints.
+
+import { preview } from './attachments.js';
+import { h } from './dom.js';
+import { plural, time } from './format.js';
+import { landingTag, tag, verdictTag } from './outcomes.js';
+import { panel, stageIcon, taskLink } from './parts.js';
+
+/** The node lists at least this many tasks, if there are as many. */
+const LISTED_MAX = 20;
+
+/** The tasks that were done, without the checks of gates. */
+export const doneCount = ({ done, checks_done: checks }) => done.count - checks;
+
+export const goalState = ({ judgement, done, subtasks }) => (judgement
+  ? [h('div.tags', {}, verdictTag(judgement)), judgement.criteria.filter(({ is_met: isMet }) => isMet === false).map(({ text }) => remark('Open', text))]
+  : h('p.summary', {}, subtasks ? `Open, ${done} of ${plural(subtasks, 'subtask')} done` : 'Open, not planned yet'));
+
+export function finishedWork(summary) {
+  const total = doneCount(summary);
+  const tasks = summary.finished_work;
+  return panel('Done', total, total === 0 ? h('p.none', {}, 'Nothing was finished in this period.') : h('ul.rows.finished', {},
+    tasks.map((task) => h('li', { 'data-key': task.id }, stageIcon('done'), h('div.body', {}, taskLink(task), details(task)), time(task.at))),
+    tasks.length >= LISTED_MAX && total > tasks.length && h('li.none', {}, `and ${(total - tasks.length).toLocaleString()} more`)));
+}
+
+const remark = (label, text) => h('p.remark', {}, h('b', {}, `${label}: `), text);
+
+const details = ({ line, landing, flags, assumed, review_notes: notes, images }) => [
+  line && h('p.remark', {}, line),
+  assumed.map((text) => remark('Assumed', text)),
+  notes.map((text) => remark('Reviewer', text)),
+  images.length > 0 && h('div.shots', {}, images.map(preview)),
+  (landing || flags.length > 0) && h('div.tags', {},
+    landing && (line && landing.status === 'no_changes' ? tag('answered', 'plain') : landingTag(landing)),
+    flags.length > 0 && tag('flagged', 'warn')),
+];
