@@ -15,6 +15,7 @@ from cli.output.query import landing_counts
 from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
 from cli.output.reporting import cause_lines
 from mesh.core.errors import MeshError, NotFound, Unavailable
+from mesh.core.report_texts import by_machine
 
 if TYPE_CHECKING:
     from cli.app import App
@@ -106,4 +107,7 @@ def _sections(data: dict[str, Any], backlog: dict[str, int]) -> Iterator[tuple[s
         "stuck tasks that need a person",
         [f"{backlog['stuck']}: mesh ready --explain"] if backlog["stuck"] else [],
     )
-    yield "recently finished", _rows((item, f"by {or_dash(item['by'])}") for item in data["ended"])
+    yield (
+        "recently finished",
+        _rows((item, f"by {by_machine(or_dash(item['by']))}") for item in data["ended"]),
+    )

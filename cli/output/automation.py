@@ -6,6 +6,7 @@ from typing import Any
 
 from cli.output.render import done, elapsed, one_line, or_dash, seconds_since, short, table
 from mesh.core.durations import span
+from mesh.core.report_texts import by_machine
 
 
 def trigger_add(data: dict[str, Any] | list[dict[str, Any]]) -> str:
@@ -100,7 +101,7 @@ def questions(data: list[dict[str, Any]]) -> str:
     lines = []
     for question in data:
         task, age = question["task"], elapsed(seconds_since(question["at"]))
-        asked = f"asked {age} ago by {one_line(question['by'])}"
+        asked = f"asked {age} ago by {by_machine(one_line(question['by']))}"
         lines.append(f"{short(task)}  {one_line(task['title'])}  ({asked})")
         lines += [f"    {line}" for line in question["text"].splitlines()]
     return "\n".join([*lines, "answer with: mesh answer TASK TEXT"]) if data else "no questions"

@@ -18,6 +18,7 @@ from cli.output.render import (
     truncate,
 )
 from cli.output.reporting import wait_lines
+from mesh.core.report_texts import by_machine
 
 _COMMIT_CHARACTERS: Final = 10
 _DECISIONS: Final = {
@@ -249,7 +250,7 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
         (
             short(item),
             " and ".join(item["awaits"]),
-            or_dash(item["by"]),
+            by_machine(or_dash(item["by"])),
             or_dash(item["commit"])[:_COMMIT_CHARACTERS],
             one_line(item["title"]),
         )

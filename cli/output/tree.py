@@ -12,6 +12,7 @@ from cli.output.render import done, fits, one_line, or_dash, short, table, trunc
 from cli.output.reporting import outcome_lines, wait_lines
 from mesh.core.durations import span
 from mesh.core.limits import SKEW_MS_MAX
+from mesh.core.report_texts import by_machine
 
 _EVENT_CHARACTERS: Final = 30
 _ID_CHARACTERS: Final = 8
@@ -69,8 +70,8 @@ def show(item: dict[str, Any]) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
-    lines += _task_state(item) + _wait(item) + outcome_lines(item)
-    lines += _summary(item) + history_lines(item) + _file_lines(item)
+    lines += map(by_machine, _task_state(item) + _wait(item) + outcome_lines(item))
+    lines += [*_summary(item), *map(by_machine, history_lines(item)), *_file_lines(item)]
     for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
             lines += _field(one_line(name), _readable(name, value))
@@ -78,7 +79,10 @@ def show(item: dict[str, Any]) -> str:
         lines.append(f"  {one_line(name)} is {describe_level(level)}")
     for entry in item.get("work_log", ()):
         runs = f" (run {', '.join(map(str, entry['runs']))})" if entry["runs"] else ""
-        lines += _field(entry["kind"], f"by {entry['by']} at {entry['at']}{runs}\n{entry['text']}")
+        lines += _field(
+            entry["kind"],
+            f"by {by_machine(str(entry['by']))} at {entry['at']}{runs}\n{entry['text']}",
+        )
     return "\n".join(lines)
 
 
@@ -179,7 +183,7 @@ def _review_record(name: str, record: dict[str, Any]) -> str:
     what = f"commit {str(commit)[:12]} " if commit else ""
     verdict = "rejected " if record.get("findings") else "approved " if "findings" in record else ""
     reason = f": {record['reason']}" if record.get("reason") else ""
-    return f"{what}{verdict}by {record['by']}{reason}"
+    return f"{what}{verdict}by {by_machine(str(record['by']))}{reason}"
 
 
 def _field(name: str, value: Any) -> list[str]:

@@ -6,7 +6,10 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-_PROCESS: Final = re.compile(r"\b(worker|lander)(?:-\d+)? \d+ at ")
+_PROCESS: Final = re.compile(
+    r"\b(worker|lander|claude|codex|gemini|opencode|(?:ba|da|fi|z)?sh|python[\d.]*)"
+    r"(?:-\d+)? \d+ at "
+)
 
 
 def counted(count: int, noun: str) -> str:
@@ -14,7 +17,7 @@ def counted(count: int, noun: str) -> str:
 
 
 def by_machine(text: str) -> str:
-    """Name the workers and landers in *text* without their process ids: `worker at anna`."""
+    """Name the workers, agents and scripts in *text* without process ids: `worker at anna`."""
     return _PROCESS.sub(r"\1 at ", text)
 
 

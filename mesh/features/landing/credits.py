@@ -82,5 +82,5 @@ def _reviewers(context: Context, task: WorknodeId) -> list[str]:
         if not names and review_gates(context, task):
             names.append(by_machine(str(attested.data.get("by"))))
     if verdict := delivery.approvals.get(REVIEWED):
-        names.append(str(verdict.data.get("by")))
+        names.append(by_machine(str(verdict.data.get("by"))))
     return names

@@ -27,7 +27,7 @@ async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
 }
 
 /** Name an author by its machine, without a process id, as `by_machine` does for the terminal. */
-const byMachine = (key, value) => (key === 'by' && typeof value === 'string' ? value.replace(/^(worker|lander)(?:-\d+)? \d+ at /, '$1 at ') : value);
+const byMachine = (key, value) => (key === 'by' && typeof value === 'string' ? value.replace(/\b(worker|lander|claude|codex|gemini|opencode|(?:ba|da|fi|z)?sh|python[\d.]*)(?:-\d+)? \d+ at /, '$1 at ') : value);
 
 const post = async (path, body) => JSON.parse(await (await request(path, { method: 'POST', body })).text(), byMachine).data;
 

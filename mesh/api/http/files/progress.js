@@ -23,8 +23,8 @@ export function progress({ work }) {
 const COLUMNS = {
   Runs: ({ usage }) => usage.runs.toLocaleString(),
   Cost: ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)),
-  Landed: ({ landed }) => landed.toLocaleString(),
-  Failed: ({ failed }) => failed.toLocaleString(),
+  // An interrupted run is no failure.
+  Landed: ({ landed, failed }) => (landed + failed ? `${Math.floor(100 * landed / (landed + failed))}%` : '–'),
 };
 
 export const models = (report) => report.models.length > 0 && panel('Models', null, h('table', {},

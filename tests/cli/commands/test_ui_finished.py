@@ -1,0 +1,34 @@
+"""The overview's main column, in a real browser."""
+
+import pytest
+import trio
+
+from tests.browser import Page
+from tests.cli.commands.test_ui import MARKUP, PNG, browser, call, driver  # noqa: F401 - fixtures
+from tests.cli.commands.test_ui_landing import Remote
+from tests.mesh.features.reporting.deliveries import REPOSITORY, commit_of, land
+
+pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600)]
+
+
+async def night(anna):
+    await anna.new("Prices in euros", breakdown=True)
+    await anna.do("claim", "agent", node=(task := await anna.new("Round to cents")))
+    await anna.do("change_begin", "agent", node=task, repository=REPOSITORY, target="main")
+    await anna.do("file_upload", "agent", node=task, name="cart.png", content=PNG)
+    result = f"Totals are rounded once. {MARKUP}\nAssumed: half a cent is rounded up"
+    await anna.do("done", "agent", node=task, commit=commit_of(task), result=result)
+    await land(anna, task, old_tests=[["outcome", "failed"], ["files", ["tests/test_total.py"]]])
+
+
+def test_finished_work_has_the_main_column(driver, running):  # noqa: F811
+    trio.run(night, Remote(running))
+    page = Page(driver, call(running, "ui")["url"])
+    page.go("overview")
+    for text in ("Totals are rounded once", "Assumed: half a cent", "checked with changed tests"):
+        page.one('.split > :first-child [aria-label="Done"]', text)
+    page.one('[aria-label="Done"] canvas[aria-label="cart.png"]')
+    page.one('[aria-label="Goals"]', "not planned yet")
+    page.one('[aria-label="Inbox"]', "no reviewer saw the old ones fail")
+    assert not page.all("main img")
+    assert not page.low_contrast("dark") + page.low_contrast("light")
