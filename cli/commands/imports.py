@@ -203,6 +203,8 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     known = [*parsed.items, *(_plan_items(data, path.name, form) if parsed.likely_criteria else ())]
     options["under"] = options["under"] or _default_place(app, name, lambda: known)
     was_plan = not rows and _is_plan(app, name, options["under"])
+    criteria = set(parsed.likely_criteria or ())
+    boxes = [it.id for it in parsed.items if it.title in criteria]
     if in_order or was_plan:
         parsed = read_list(data, path.name, form, in_order=True)
     report = _send(app, parsed.items, name, options)
@@ -214,6 +216,8 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     app.done(report, imported(report))
     if report["created"] and parsed.likely_criteria is not None:
         _note_unordered(app, parsed.items, parsed.likely_criteria)
+    elif in_order and not was_plan:
+        _note_former_tasks(app, report["root"], [key for key in boxes if key in report["absent"]])
 
 
 def _plan_items(data: bytes, name: str, form: str | None) -> list[Item]:
@@ -226,15 +230,25 @@ def _plan_items(data: bytes, name: str, form: str | None) -> list[Item]:
 
 def _is_plan(app: App, name: str, under: str | None) -> bool:
     """Return whether the list was imported with --in-order, which then need not be repeated."""
-    from mesh.features.imports.items import list_folder  # noqa: PLC0415 - slow to import
+    from mesh.features.imports.items import imported_id, list_key  # noqa: PLC0415 - slow to import
 
     try:
         parent = app.call("show", {"node": under or "/", "answer": "short"})["id"]
-        return bool(app.call("show", {"node": list_folder(parent, name)})["fields"].get(_IN_ORDER))
+        return bool(
+            app.call("show", {"node": imported_id(parent, list_key(name))})["fields"].get(_IN_ORDER)
+        )
     except MeshError as error:
         if error.code != NotFound.code:
             raise
         return False
+
+
+def _note_former_tasks(app: App, root: str, keys: list[str]) -> None:
+    from mesh.features.imports.items import imported_id  # noqa: PLC0415 - slow to import
+    from mesh.worknode.compose import shared_key  # noqa: PLC0415 - as above
+
+    if ids := " ".join(imported_id(root, shared_key(key))[:10] for key in keys):
+        app.warning(f"the earlier import made tasks of criteria; to end them: mesh cancel {ids}")
 
 
 def _note_unordered(app: App, items: list[Item], criteria: list[str]) -> None:

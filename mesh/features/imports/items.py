@@ -80,11 +80,11 @@ def list_key(name: str) -> bytes:
     return shared_key(f"items {name}")
 
 
-def list_folder(under: str, name: str) -> str:
-    """Return the id of that folder below the item with the id *under*."""
+def imported_id(under: str, key: bytes) -> str:
+    """Return the id of the folder or item that an import creates with *key* below an item."""
     parent = id_bytes(under)
     assert parent is not None
-    return id_text(worknode_id(parent, CLASS_SHARED, list_key(name)))
+    return id_text(worknode_id(parent, CLASS_SHARED, key))
 
 
 def title_key(title: str) -> str:

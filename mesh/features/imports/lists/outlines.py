@@ -141,7 +141,11 @@ def _criteria(lines: list[tuple[str, _Block | None, bool]]) -> Iterator[tuple[in
                 yield above[-1] if above else label, block
         elif _CRITERIA.fullmatch(line.strip()):
             label, indent, has_list = number, depth, False
-        elif line and depth <= indent and (has_list or line.lstrip().startswith("**")):
+        elif (
+            line
+            and depth <= indent
+            and (has_list or line.lstrip().startswith(("**", "```", "~~~")))
+        ):
             label = 0
 
 

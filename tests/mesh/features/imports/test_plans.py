@@ -73,6 +73,11 @@ def test_boxes_below_a_label_are_the_criteria_of_their_step(text):
     assert tasks == {"A": "- x\n- y", "B": None}
 
 
+def test_an_example_in_a_code_block_is_neither_step_nor_label():
+    items = read("- [ ] A\n```\n## Success criteria\n- [ ] x\n```\n- [ ] B")
+    assert [item.title for item in items] == ["A", "B"]
+
+
 def test_a_step_that_mentions_criteria_is_no_label():
     assert len(read("- [ ] Verify the acceptance criteria\n  - [ ] a\n- [ ] Acceptance")) == 3
 

@@ -1,0 +1,27 @@
+"""A list that becomes a plan, and is imported again."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.mesh.features.imports.test_plans import PLAN
+
+pytestmark = pytest.mark.integration
+
+
+def test_a_plan_stays_a_plan_and_repeating_an_import_changes_nothing(running, tmp_path):
+    (path := tmp_path / "tasks.md").write_text(PLAN)
+
+    def changes(*options):
+        report = running.ok("import", str(path), *options)
+        return report["created"] + report["updated"]
+
+    notes = running.run("import", str(path)).stderr
+    assert "--in-order" in notes and "Empty carts get 400" in notes
+    assert changes("--in-order", "--dry-run") > 0 == changes()
+    advice = running.run("import", str(path), "--in-order").stderr
+    running.ok(*advice.rpartition(": mesh ")[2].split())
+    assert changes("--in-order") == changes() == 0
+    (first,) = running.ok("ready")
+    running.ok("done", first["id"])
+    assert [it["title"][:4] for it in running.ok("ready")] == ["T003", "T004"]
