@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -36,6 +37,9 @@ COPIED_BYTES_MAX: Final = 100 * 1024 * 1024
 SAID_CHARACTERS_MAX: Final = 80_000
 _LABEL_CHARACTERS: Final = 40
 _SAID: Final = ".earlier-messages.md"
+#: Gemini CLI refuses to read ignored files. It strips the space, and so takes the second line for
+#: an exception, while to git that is one more name.
+_IGNORE: Final = b"*\n !*\n"
 _FETCH_S_MAX: Final = 600.0
 #: How long a worker passes over a task whose files it cannot get. A guess.
 _SKIP_S: Final = 60.0
@@ -54,12 +58,17 @@ def beyond_prompt(entries: Sequence[Entry]) -> list[Entry]:
     return said
 
 
+def _name_of(file: Attachment) -> str:
+    """A model would write a decomposed letter, as in a name from macOS, as one character."""
+    return safe_file_name(unicodedata.normalize("NFC", file["name"]))
+
+
 def _places(brief: Mapping[str, Any]) -> Iterator[tuple[Attachment, str | None]]:
     """Yield the listed files, each with the path of its copy, or None if it is too large."""
     room, taken = COPIED_BYTES_MAX, set()
     for file in brief.get("attachments", ())[:LISTED_MAX]:
         folders = [file["on"]] * bool(file["on"]) + ["from-agents"] * file["is_from_agent"]
-        path = "/".join([*folders, name := safe_file_name(file["name"])])
+        path = "/".join([*folders, name := _name_of(file)])
         if path.casefold() in taken or name == "from-agents":
             path = "/".join([*folders, f"{file['short']}-{name}"])
         taken.add(path.casefold())
@@ -75,7 +84,7 @@ def prompt_lines(task: Mapping[str, Any], brief: Mapping[str, Any]) -> list[str]
         name = f"{folder_of(task['id'])}/{path}" if path else safe_file_name(file["name"])
         notes = [f"id {file['short']}", f"{file['size']:,} bytes"]
         notes += [f"of the {file['on_kind']} {file['on']}"] * bool(file["on"])
-        is_renamed = path and path.rpartition("/")[2] != safe_file_name(file["name"])
+        is_renamed = path and path.rpartition("/")[2] != _name_of(file)
         notes += ["a later file has its name"] * bool(is_renamed)
         notes += ["made by an agent"] * file["is_from_agent"] + ["not copied"] * (not path)
         lines.append(f"- `{name}` ({', '.join(notes)})")
@@ -99,21 +108,27 @@ class Copies:
     assignment: Assignment
     task: str
     folder: Path
+    _is_first: bool = True
     _is_made: bool = False
 
     def provide(self, command: Command) -> None:
         """
-        Make fresh copies if the prompt of *command* names them.
+        Make fresh copies for an agent's first *command*, and for a later one that names them.
 
         Raises Abort if a person's file on a task cannot be had, since the agent would guess.
         """
-        if folder_of(self.task).encode() not in command.stdin:
+        # A session that is resumed has the names from an earlier prompt.
+        is_due = self._is_first or folder_of(self.task).encode() in command.stdin
+        self._is_first = False
+        brief = brief_of(self.assignment, self.task) if is_due and command.resident else {}
+        said = beyond_prompt(brief.get("work_log", ()))
+        if not (said or brief.get("attachments")):
             return
-        brief, self._is_made = brief_of(self.assignment, self.task), True
+        self._is_made = True
         self.close()
         with self._create(".gitignore") as ignore:
-            ignore.write(b"*\n")
-        if said := beyond_prompt(brief.get("work_log", ())):
+            ignore.write(_IGNORE)
+        if said:
             texts = (f"## {it['kind']} by {it['by']}, {it['at']}\n\n{it['text']}\n" for it in said)
             with self._create(_SAID) as target:
                 target.write("\n".join(texts).encode(errors="replace"))

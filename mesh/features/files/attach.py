@@ -8,6 +8,7 @@ import mimetypes
 import os
 import re
 import stat
+import unicodedata
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
@@ -55,12 +56,17 @@ _SUFFIXES: Final = {
 }
 
 
+def _with_plain_spaces(name: str) -> str:
+    """The name of a screenshot from macOS has a narrow space, which does not count as printable."""
+    return "".join(" " if unicodedata.category(c) == "Zs" else c for c in name)
+
+
 @frozen
 class NewFile:
     """The caller's description of a file to attach. Raises UsageError if a value is invalid."""
 
     owner: WorknodeId
-    name: str
+    name: str = field(converter=_with_plain_spaces)
     role: str = ROLE_DEFAULT
     media_type: str | None = None
     meta: Mapping[str, str] = field(factory=dict)

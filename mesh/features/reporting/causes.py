@@ -45,6 +45,7 @@ _INCIDENTS: Final = {
     "instructions_changed": "instructions changed: finished without a person's correction",
     "left_out": "left out: landed without commits on its branch, or notes on an approval",
 }
+_LEFT_OUT: Final = "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT"
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
 #: Causes that raise one alert, although each of their tasks needs a decision of its own.
 SEPARATE: Final = frozenset({HELD, *_INCIDENTS})
@@ -138,7 +139,8 @@ async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
         at = iso(row.ended_ms if row else 0)
         # Those of one hour probably have one cause. A later one deserves another alert.
         hour = at.partition(":")[0]
-        found.append((task, Found(new_wait(code, _INCIDENTS[code], _HANDLED, since=at), hour)))
+        hint = _LEFT_OUT if code == "left_out" else _HANDLED
+        found.append((task, Found(new_wait(code, _INCIDENTS[code], hint, since=at), hour)))
     return found
 
 

@@ -18,12 +18,14 @@ from crdt.hlc import milliseconds
 from mesh.features.agents.attempt_notes import CHECK, SUMMARY, cut, notes_of
 from mesh.features.agents.claim_views import holder_name, result_summary
 from mesh.features.agents.usage import Run, runs_of
-from mesh.features.memory.messages import inherited_messages, message_view, messages_to
+from mesh.features.memory.messages import CORRECTION, inherited_messages, message_view, messages_to
+from mesh.features.policy.edits import is_persons_name
 from mesh.operations.context import Context
-from mesh.worknode.reading import log
+from mesh.worknode.reading import log, read_fields
 from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.task_state import is_ok
 from mesh.worknode.text import iso, to_json
+from mesh.worknode.text_versions import MARKS
 
 #: Of one entry, which holds all the findings of a review, and of all agents' entries. Guesses.
 ENTRY_CHARACTERS_MAX: Final = 8_000
@@ -127,12 +129,16 @@ def _comments(
 ) -> Iterator[_Fact]:
     """Yield the questions, answers and comments, except copies of the *known* texts."""
     numbers = {run.claim.attempt: number for number, run in enumerate(runs, 1)}
+    # What counts as a person's correction must never be shortened like an agent's text.
+    marks = {
+        it[:2]: bool(to_json(it[2])) for it in log(context.node.replica, task, NS_COMMENT, MARKS)
+    }
     for hlc, signer, value in log(context.node.replica, task, NS_COMMENT, "comments"):
         comment = to_json(value)
         if not isinstance(comment, dict) or not comment.get("text"):
             continue
         by, text = str(comment.get("author") or _machine(context, signer)), str(comment["text"])
-        is_agent = bool(_AGENT.match(by))
+        is_agent = bool(_AGENT.match(by)) and not marks.get((hlc, signer), is_persons_name(by))
         if comment.get("type") == "question":
             run = numbers.get(attempt) if type(attempt := comment.get("attempt")) is int else None
             yield _Fact(hlc, "question", by, is_agent, text.removeprefix("Question: "), run)
@@ -186,7 +192,11 @@ def _messages(
         if isinstance(cell, RegisterCell) and trusts(replica.author_of(cell.dot)):
             view = message_view(context, message)
             by = str(view["from"])
-            yield _Fact(cell.hlc, "message", by, bool(_AGENT.match(by)), str(view["text"]))
+            mark = to_json(read_fields(replica, message).register(NS_PLAIN, CORRECTION))
+            is_person = mark.get("is_person") if isinstance(mark, dict) else is_persons_name(by)
+            yield _Fact(
+                cell.hlc, "message", by, bool(_AGENT.match(by)) and not is_person, str(view["text"])
+            )
 
 
 def _attributed(fact: _Fact) -> _Fact:
@@ -195,7 +205,7 @@ def _attributed(fact: _Fact) -> _Fact:
     if match is None:
         return fact
     return fact._replace(
-        by=match[1], is_agent=bool(_AGENT.match(match[1])), text=fact.text[match.end() :]
+        by=match[1], is_agent=not is_persons_name(match[1]), text=fact.text[match.end() :]
     )
 
 

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import hashlib
 import re
+from contextlib import nullcontext
+from functools import partial
+from string import Template
 
 import pytest
 
-from mesh.core.errors import NotFound
+from mesh.core.errors import Denied, NotFound
 from mesh.storage.blobs import BlobStore
 from mesh.worker import attachments
-from mesh.worker.protocols import Outcome
+from mesh.worker.agents.prompt import DEFAULT_TEMPLATE, render
+from mesh.worker.confinement import Resident
+from mesh.worker.protocols import Assignment, Command, Outcome
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.test_steering import nodes, site
 
@@ -40,7 +45,7 @@ def test_the_agent_has_the_files_of_its_task_and_above_and_none_is_committed(sit
     attach(site, "spec.md", b"second")
     attach(site, "spec.md", b"an agent's", client=site.job)
     attach(site, ".gitignore", b"")
-    attach(site, "Bild ä 1.png", image := bytes(range(256)) * 9_000)
+    attach(site, "Bild a\u0308\u202f1.png", image := bytes(range(256)) * 9_000)
     site.ana.call("file_delete", {"file": attach(site, "secret", b"gone")["id"]})
     run = site.start()
     assert named(site) == {
@@ -103,6 +108,74 @@ def test_long_and_many_corrections_arrive_whole_and_once(site, tmp_path):
     assert len(prompt) < attachments.SAID_CHARACTERS_MAX
     site.end(1)
     assert run.result() is Outcome.DONE
+
+
+@pytest.mark.parametrize("session", ["@ana", "@bash:41:7", "@claude:41:7"])
+def test_whatever_counts_as_a_correction_is_never_shortened(nodes, session):
+    sender = nodes.client(session)
+    task = sender.new("Cache")
+    sender.call("tell", {"to": task, "text": "t" * 12_000})
+    sender.call("comment", {"node": task, "text": "c" * 12_000})
+    corrections = sender.call("worker_instructions", {"node": task})["corrections"]
+    prompt = render(
+        Template(DEFAULT_TEMPLATE), sender.show(task), sender.call("brief", {"node": task})
+    )
+    assert corrections and all(it["text"] in prompt for it in corrections)
+
+
+def test_a_comment_on_finished_work_says_how_to_have_it_changed(nodes):
+    ana, warnings = nodes.client("@ana"), nodes.members.anna.context.warnings
+    ana.call("gate_add", {"name": "look", "human": True})
+    task = ana.new("Cart")
+
+    def advice():
+        warnings.clear()
+        ana.call("comment", {"node": task, "text": "Rename it"})
+        return re.findall(r"mesh (\w+)", " ".join(warnings))
+
+    assert advice() == []
+    for operation in ("claim", "done"):
+        nodes.client("agent").call(operation, {"node": task})
+    assert advice() == ["tell"]
+    ana.call("review", {"node": task, "approve": True})
+    assert advice() == ["reopen"]
+
+
+def test_a_long_rejection_arrives_whole(nodes):
+    ana, text = nodes.client("@ana"), "\n\n".join(f"a.py:{n} {'x' * 450}" for n in range(32))
+    ana.call("gate_add", {"name": "look", "human": True})
+    task = ana.new("Cart")
+    for operation in ("claim", "done"):
+        nodes.client("agent").call(operation, {"node": task})
+    ana.call("review", {"node": task, "reject": text})
+    assert [it["text"] for it in ana.call("brief", {"node": task})["work_log"]] == [f"- {text}"]
+
+
+def test_a_resumed_session_has_its_copies_although_its_prompt_names_none(site, tmp_path):
+    attach(site, "spec.md", b"again")
+    copies = attachments.Copies(
+        Assignment(site.ana.show(site.task), 2, site.job), site.task, tmp_path
+    )
+    copies.provide(Command(("agent",), b"Go on.", resident=Resident("claude", nullcontext)))
+    assert (tmp_path / attachments.folder_of(site.task) / "spec.md").read_bytes() == b"again"
+
+
+def test_trust_leaves_out_the_file_of_another_member(nodes):
+    ana, other = nodes.client("@ana"), nodes.client("@bob", "bob")
+    task = ana.new("Cart")
+    nodes.agree()
+    other.call("file_upload", {"node": task, "name": "spec.md"})
+    nodes.agree()
+    for name, count in (("me", 0), ("bob", 1)):
+        asked = {"node": task, "trust": [name]}
+        assert len(ana.call("brief", asked)["attachments"]) == count
+        assert len(ana.call("worker_instructions", asked)["left_out"]) == 1 - count
+
+
+def test_a_token_cannot_have_the_node_read_a_path(nodes):
+    program = nodes.run(partial(nodes.members.anna.with_token, name="ci", may=["work"]))
+    with pytest.raises(Denied):
+        nodes.run(partial(program.new, "Cart", attach=[__file__]))
 
 
 def test_a_task_is_created_with_all_its_files_or_not_at_all(nodes, tmp_path):
