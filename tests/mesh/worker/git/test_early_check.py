@@ -167,3 +167,15 @@ def test_failed_checks_do_not_pause_the_worker_and_keep_their_output():
         assert breaker.record("job", str(task), report, releases=0, now_s=0) == report
     assert breaker.cause is None
     assert final_call("t", report, folder="", has_run=True).arguments["reason"] == report.text
+
+
+@pytest.mark.full
+def test_a_repair_is_reviewed_only_once_it_passes(worker: Workers, runs: Path, origin: Path):
+    push(origin, "touch bad")
+    member = checking(worker, runs)
+    member.client.call("update", {"node": (task := gated(member)), "set": [["repairs", "main"]]})
+    for script in ("true", "touch other"):
+        assert member.do(task, script).outcome is Outcome.TASK_FAILED
+        assert member.client.call("review", {}) == []
+    member.do(task, "rm bad")
+    assert member.client.stage(task) == "review"
