@@ -60,8 +60,6 @@ class Work:
     has_reported: Callable[[], bool] = lambda: False
 
     def read(self, answer: str) -> Report | Incomplete:
-        # Before any of it is cut off, which could leave half of a secret.
-        answer = mask(answer)
         verdict = find_verdict(answer, WORK_WORDS)
         if verdict is not None:
             is_done = verdict.word == "DONE"
@@ -76,7 +74,8 @@ class Work:
 
 def given_up(verdict: Verdict) -> Report:
     """Return the outcome of a FAILED or QUESTION verdict."""
-    text, message = verdict.text or verdict.before, Message(verdict.summary, is_summary=False)
+    # Before it is shortened, which could leave half of a secret.
+    text, message = mask(verdict.text or verdict.before), Message(verdict.summary, is_summary=False)
     if verdict.word == "QUESTION" and text:
         return Report(Outcome.NEEDS_ANSWER, text[:_QUESTION_CHARACTERS_MAX], message=message)
     return Report(
@@ -85,5 +84,5 @@ def given_up(verdict: Verdict) -> Report:
 
 
 def no_verdict(answer: str) -> Report:
-    reason = f"the agent gave no verdict: {' '.join(answer.split())}"
+    reason = f"the agent gave no verdict: {' '.join(mask(answer).split())}"
     return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator, Mapping
 from string import Template
 from typing import TYPE_CHECKING, Any, Final
 
 from attrs import evolve, frozen
 
-from mesh.observe.masking import Masker
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up, no_verdict
 from mesh.worker.agents.planning import Breakdown, breakdown_format, rejected_section, split_answer
 from mesh.worker.agents.prompt import render, section
@@ -78,7 +76,6 @@ class Judge:
         return self.breakdown.prompt
 
     def read(self, answer: str) -> Report | Incomplete:
-        answer = Masker(os.environ).mask(answer)
         found, rest = split_answer(answer)
         if (ending := find_verdict(rest, WORK_WORDS)) and ending.word != WORK_WORDS[0]:
             return given_up(ending)

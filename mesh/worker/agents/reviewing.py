@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import threading
 from collections.abc import Mapping, Sequence
@@ -14,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Final
 from attrs import evolve, frozen
 
 from mesh.core.errors import MeshError, Unavailable
-from mesh.observe.masking import Masker
 from mesh.operations.arguments import ITEMS_MAX
 from mesh.worker.agents.jobs import Incomplete, no_verdict
 from mesh.worker.agents.models import Purpose, Role
@@ -94,7 +92,7 @@ class Review:
             return _judged(check, [], f"Approved: {verdict.summary}")
         lines = (_BULLET.sub("", line) for line in verdict.summary.splitlines() if line.strip())
         size = _FINDING_CHARACTERS_MAX
-        masked = Masker(os.environ).mask("\n".join(lines) or "the reviewer gave no reason")
+        masked = mask("\n".join(lines) or "the reviewer gave no reason")
         findings = re.findall(rf"[^\n]{{1,{size}}}", masked)
         return _judged(self.check, findings, f"Rejected: {verdict.summary}")
 
