@@ -28,6 +28,6 @@ def test_it_asks_and_then_commits_its_work(sandbox):
     sandbox.machine.ok("answer", sandbox.task, "Everybody")
     run = work(programs.shell("gemini", "echo hi > hi"), Text("DONE: Added hi."))
     shown = sandbox.show()
-    assert (shown["stage"], shown["result"]["text"]) == ("done", "Added hi."), run
+    assert (shown["stage"], shown["attempts"][-1]["reason"]) == ("done", "Added hi."), run
     assert "Everybody" in sandbox.model.requests[1]
     assert sh(sandbox.repository, f"git show {shown['fields']['branch']}:hi") == "hi"
