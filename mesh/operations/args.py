@@ -147,7 +147,8 @@ class BudgetSetArgs(TypedDict):
     cost: float | None
     tokens: int | None
     runs: int | None
-    per: str
+    per: str | None
+    hard: bool
 
 
 class BudgetShowArgs(TypedDict):
@@ -874,6 +875,7 @@ class OrderArgs(TypedDict):
 
 class PauseArgs(TypedDict):
     node: str
+    now: bool
 
 
 class PeersArgs(TypedDict):

@@ -83,6 +83,8 @@ def _no_order(_n: int) -> tuple[NodeKey, int, bytes]:
 _INITIAL_STATE: Final = TaskState(_no_order)
 #: The register is in the plan namespace, so a member who may only work cannot raise a budget.
 BUDGET: Final = (NS_PLAN, "_budget")
+#: Marks the budget as hard. It repeats the limits, which a released node's `budget set` drops.
+HARD_BUDGET: Final = (NS_PLAN, "_hard_budget")
 
 
 @frozen

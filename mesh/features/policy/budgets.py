@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, Literal, TypedDict
-
-from attrs import asdict
+from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from capability.permissions import WRITE
-from mesh.core.errors import Precondition, UsageError
+from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
@@ -23,6 +22,7 @@ from mesh.features.agents.usage import (
     total_usage,
 )
 from mesh.features.policy.spending import (
+    UNITS,
     WARNING_SHARE,
     Budget,
     Spending,
@@ -47,9 +47,10 @@ from mesh.worknode.names import (
     short_id,
     title_of,
 )
+from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import BUDGET
-from mesh.worknode.text import from_json, parse_duration
+from mesh.worknode.task import BUDGET, HARD_BUDGET
+from mesh.worknode.text import Json, from_json, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
 _ALL_TIME: Final = "total"
@@ -73,6 +74,8 @@ class BudgetView(TypedDict):
     unpriced_runs: int
     percent: int
     state: Literal["ok", "warning", "exhausted"]
+    #: Only a hard budget has these.
+    hard: NotRequired[bool]
 
 
 class RecordedUsage(WorknodeRef):
@@ -85,12 +88,28 @@ class RecordedUsage(WorknodeRef):
 async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Set the limits on agent runs, LLM tokens and cost for the tasks in a subtree."""
     subtree = resolve(context.node.replica, args["node"])
-    if args["runs"] is None and args["tokens"] is None and args["cost"] is None:
+    before = budget_of(context.node.replica.store, subtree)
+    is_hard = args["hard"] or (before is not None and before.is_hard)
+    kept = before if before and is_hard else Budget(_PERIODS_S["day"])
+    named = Budget(None, args["runs"], args["tokens"], _micros(args["cost"]))
+    if not (limits := kept.limits | named.limits):
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
-    budget = Budget(_period_s(args["per"]), args["runs"], args["tokens"], _micros(args["cost"]))
-    await context.submit([SetRegister(subtree, *BUDGET, from_json(asdict(budget)))])
+    period_s = kept.period_s if args["per"] is None else _period_s(args["per"])
+    stored = {"period_s": period_s, **dict.fromkeys(UNITS), **limits}
+    await _store(context, subtree, stored, mark=limits if is_hard else None)
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
+
+
+async def _store(context: Context, subtree: WorknodeId, budget: Json, *, mark: Json) -> None:
+    writes = [SetRegister(subtree, *BUDGET, from_json(budget))]
+    if mark or register(context.node.replica, subtree, *HARD_BUDGET) is not None:
+        if is_job_session(context.session):
+            raise Denied(
+                "a worker's command cannot change a hard budget", hint="ask a person: mesh ask"
+            )
+        writes.append(SetRegister(subtree, *HARD_BUDGET, from_json(mark)))
+    await context.submit(writes)
 
 
 def _period_s(text: str) -> int | None:
@@ -118,7 +137,7 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
         raise Precondition(
             f"{short_id(replica, subtree)} has no budget", hint="list the budgets: mesh budget show"
         )
-    await context.submit([SetRegister(subtree, *BUDGET, None)])
+    await _store(context, subtree, None, mark=None)
     return reference(replica, subtree)
 
 
@@ -161,7 +180,7 @@ def _view(replica: Replica, spending: Spending) -> BudgetView:
     budget, used, share = spending.budget, spending.used, spending.share
     limit_usd = None if budget.cost_micros is None else budget.cost_micros / MICROS_PER_USD
     used_usd = used.cost_micros / MICROS_PER_USD
-    return {
+    view: BudgetView = {
         "of": reference(replica, spending.subtree),
         "period_s": budget.period_s,
         "limits": {"runs": budget.runs, "tokens": budget.tokens, "cost_usd": limit_usd},
@@ -170,6 +189,7 @@ def _view(replica: Replica, spending: Spending) -> BudgetView:
         "percent": _percent(spending),
         "state": "exhausted" if share >= 1 else "warning" if share >= WARNING_SHARE else "ok",
     }
+    return {**view, "hard": True} if budget.is_hard else view
 
 
 def _percent(spending: Spending) -> int:

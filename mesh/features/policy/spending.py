@@ -25,11 +25,12 @@ from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
-from mesh.worknode.task import BUDGET
+from mesh.worknode.task import BUDGET, HARD_BUDGET
 from mesh.worknode.text import to_json
 
 #: The share of a limit at which people are warned.
 WARNING_SHARE: Final = 0.8
+UNITS: Final = ("runs", "tokens", "cost_micros")
 _SUMS: Final = """
     SELECT coalesce(scope, parent), id = ?, count(*), total(tokens), total(cost), total(unpriced)
     FROM spent CROSS JOIN item ON item.key = spent.item
@@ -42,13 +43,19 @@ class Budget:
     """
     Limits on the agent runs, LLM tokens and cost of a subtree's tasks in a rolling period.
 
-    A limit of None is unlimited, and a period of None is all time.
+    A limit of None is unlimited, and a period of None is all time. A hard budget also stops runs.
     """
 
     period_s: int | None = None
     runs: int | None = None
     tokens: int | None = None
     cost_micros: int | None = None
+    is_hard: bool = False
+
+    @property
+    def limits(self) -> dict[str, int]:
+        """The limits that are set, by unit."""
+        return {unit: limit for unit in UNITS if (limit := getattr(self, unit)) is not None}
 
 
 class Amounts(NamedTuple):
@@ -86,12 +93,19 @@ class Spending:
 
 def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     """Return the budget that is set on *subtree* itself, ignoring malformed values."""
-    cell = store.cell(subtree, (*BUDGET, REGISTER))
+    if (stored := _numbers(store, subtree, BUDGET)) is None:
+        return None
+    mark = _numbers(store, subtree, HARD_BUDGET)
+    runs, tokens, cost_micros = map({**(mark or {}), **stored}.get, UNITS)
+    return Budget(stored.get("period_s"), runs, tokens, cost_micros, is_hard=mark is not None)
+
+
+def _numbers(store: Store, item: WorknodeId, register: tuple[int, str]) -> dict[str, int] | None:
+    cell = store.cell(item, (*register, REGISTER))
     stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
     if not isinstance(stored, dict):
         return None
-    values = (stored.get(name) for name in ("period_s", "runs", "tokens", "cost_micros"))
-    return Budget(*(value if type(value) is int and value >= 0 else None for value in values))
+    return {name: value for name, value in stored.items() if type(value) is int and value >= 0}
 
 
 def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -> list[Spending]:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.errors import Precondition
+from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import SetRegister, Write
+from mesh.features.policy.edits import speaks_for_person
 from mesh.features.tasks.breakdown import require_approved
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
@@ -39,13 +40,26 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
             f"{short} is a trigger, and this command pauses only tasks",
             hint=f"use: mesh trigger pause {short}",
         )
-    if not _is_paused(context, target):
-        fields = read_fields(replica, target)
+    if args["now"] and not speaks_for_person(context, target):
+        raise Denied(
+            "an agent that works on a task cannot use --now: only a person stops running work",
+            hint="leave out --now; running tasks then finish",
+        )
+    fields, brake = read_fields(replica, target), {"now": True} if args["now"] else {}
+    earlier = to_json(fields.register(NS_PLAIN, PAUSE))
+    is_paused = _is_paused(context, target)
+    if is_paused and brake:
+        # A status that was set by hand has left no record.
+        by_hand = {"by_status": True, "status": "active", _LIMIT: context.node.tasks.limit(target)}
+        marked = {**(earlier if isinstance(earlier, dict) else by_hand), **brake}
+        await context.submit([SetRegister(target, NS_PLAIN, PAUSE, from_json(marked))])
+    elif not is_paused:
         by_status = "paused" in KindRegistry.from_store(store).statuses(kind)
         record = {
             "by_status": by_status,
             "status": to_json(fields.register(*STATUS)),
             _LIMIT: context.node.tasks.limit(target),
+            **brake,
         }
         # Version 0.1.0 knows no pause, but it does obey a limit of no claims.
         writes: list[Write] = [

@@ -360,19 +360,21 @@ _SET: Final = Operation(
         _count("runs", "Limit the number of attempts at tasks."),
         Argument(
             "per",
-            default="day",
             value="PERIOD",
             help=(
                 "The rolling period that the limits apply to: hour, day, week, month, a "
-                "duration such as 8h, or total."
+                "duration such as 8h, or total. Default: day, or the period that a hard budget has."
             ),
         ),
+        Argument("hard", "flag", default=False, help="Also stop running work at the limit."),
     ),
     effect="write",
     help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),
     text="This replaces the item's budget. At 80 % of a limit, nodes raise an alert. At 100 %, "
     "no new claim is accepted, and running attempts finish. Nodes that are cut off from each "
-    "other may each spend the remainder.",
+    "other may each spend the remainder. A hard budget also stops runs, and divides the remainder "
+    "among such nodes. It stays hard, and keeps the limits that you do not name, until it is "
+    "removed.",
     answer=_BUDGET,
     needs="PLAN",
     errors=(MISSING, DENIED),

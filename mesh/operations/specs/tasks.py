@@ -752,11 +752,20 @@ REVIEW: Final = Family(
         Operation(
             "pause",
             "mesh.features.tasks.pause:pause",
-            (_ITEM,),
+            (
+                _ITEM,
+                Argument(
+                    "now",
+                    "flag",
+                    default=False,
+                    help="Also stop its running tasks, on every machine. Their work is kept.",
+                ),
+            ),
             effect="write",
             help="Stop offering the tasks of a subtree to agents.",
-            text="Running tasks finish. A task can still be claimed by its id.",
-            answer="the item with `running`, the number of its tasks that are still claimed",
+            text="Without --now, running tasks finish. A task can still be claimed by its id.",
+            answer="the item with `running`, the number of its tasks that are still claimed; "
+            "with `now` also `stopping`, `continuing` and `unreached`",
             needs="WRITE",
             errors=(MISSING, DENIED),
             may="work",
