@@ -73,6 +73,7 @@ _FORMATS: Final = (
     _token("hf_", r"[A-Za-z]{34}"),
     _token("pypi-", r"[\w-]{50,}"),
     _token("eyJ", r"[\w-]{8,1024}\.eyJ[\w-]{8,8192}\.[\w-]{8,}"),  # JSON Web Token
+    r"/t/(?P<secret>\w\w-[0-9a-f-]{36})/",  # A conda channel
     r"Bearer (?P<secret>[\w.~+/=-]{20,})",
     r"://[^\s/:@]{0,128}:(?P<secret>[^\s/@\"]{3,256})@",
 )

@@ -45,7 +45,8 @@ _NETWORK: Final = re.compile(
     re.IGNORECASE,
 )
 _TOO_LONG: Final = re.compile(
-    r"too long|context[ _]?(?:window|length|overflow)|token count.{0,40}exceeds|too large",
+    r"(?<!took )(?<!for )too long|too large"
+    r"|context[ _]?(?:window|length|overflow)|token count.{0,40}exceeds",
     re.IGNORECASE,
 )
 _CUT_OFF: Final = re.compile(r"max_output_tokens", re.IGNORECASE)
@@ -94,7 +95,9 @@ class AgentError:
     @property
     def is_overflow(self) -> bool:
         """Whether the conversation has become too long for the model."""
-        return self.fault is None and bool(self._status == 413 or _TOO_LONG.search(self.message))
+        if self.fault is not None or (self._status or 0) >= 500:
+            return False
+        return bool(self._status == 413 or _TOO_LONG.search(self.message))
 
     @property
     def _status(self) -> int | None:

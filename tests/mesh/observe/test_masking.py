@@ -51,6 +51,11 @@ def test_credentials_in_urls_and_headers_are_masked() -> None:
     assert MASKER.mask(text.format("x" * 24)) == text.format(HIDDEN)
 
 
+def test_the_token_of_a_conda_channel_is_masked() -> None:
+    url = "https://example.org/t/{}/channel"
+    assert MASKER.mask(url.format("ab-" + "1" * 36)) == url.format(HIDDEN)
+
+
 def test_ordinary_text_is_unchanged() -> None:
     text = f"mesh/task-list-of-everything-to-do {'0f' * 20} http://localhost:80/a@b token: true"
     assert Masker({"USE_AUTH": "true"}).mask(text) == text

@@ -65,6 +65,8 @@ USED = {"usage": {"input_tokens": 9}}
         ({}, True),
         ({**USED, "api_error_status": 400}, True),
         ({**USED, "terminal_reason": "api_error"}, True),
+        ({"result": "The queue is too long", "api_error_status": 504}, True),
+        ({"result": "The stream was idle for too long"}, True),
         (USED, False),
         ({"subtype": "error_max_budget_usd"}, False),
     ],
