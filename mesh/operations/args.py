@@ -1320,6 +1320,7 @@ class UsageRecordArgs(TypedDict):
     agent_session: str | None
     model: str | None
     no_verdict: bool
+    overage: bool
     partial: bool
     attempt: int | None
 

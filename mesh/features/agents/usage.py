@@ -30,7 +30,7 @@ _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros
 _LABELS: Final = ("agent", "agent_session", "model")
 #: The log of corrections, in the PLAN namespace.
 _CORRECTIONS: Final = "_usage_corrections"
-_FLAGS: Final = ("no_verdict", "is_partial")
+_FLAGS: Final = ("no_verdict", "is_partial", "is_overage")
 
 
 class Usage(TypedDict):
@@ -120,6 +120,8 @@ class Reported:
     no_verdict: bool = False
     #: Whether the counts miss some requests, and so are lower bounds.
     is_partial: bool = False
+    #: Whether paid credits served after a subscription's allowance.
+    is_overage: bool = False
 
     @property
     def tokens(self) -> int | None:

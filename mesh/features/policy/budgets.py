@@ -267,6 +267,7 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
         "agent_session": args["agent_session"],
         "model": args["model"],
         "no_verdict": args["no_verdict"] or None,
+        "is_overage": args["overage"] or None,
         "is_partial": args["partial"] or None,
     }
     key = (context.node.node_key, attempt)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from mesh.features.agents.usage import runs_of
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
 from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
@@ -14,6 +15,7 @@ from mesh.features.landing.pull_requests import PullRequestView
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.revert_records import original_of
 from mesh.features.reporting.outcomes import (
+    OVERAGE,
     DeliveryOutcome,
     Flag,
     LandingView,
@@ -138,6 +140,11 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
             work.append(_done(node.replica, task, ended_ms, outcome))
         if outcome["flags"]:
             flagged.append({**reference(node.replica, task), "flags": outcome["flags"]})
+        await slices.next()
+    for _, task in rest:
+        runs = runs_of(node.replica, task)
+        if any(run.reported.is_overage and since_ms <= run.at_ms <= until_ms for run in runs):
+            flagged.append({**reference(node.replica, task), "flags": [OVERAGE]})
         await slices.next()
     for _, task in (*rest, *done):
         returned += _returned(context, task, since_ms, until_ms)

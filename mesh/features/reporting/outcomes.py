@@ -56,9 +56,16 @@ class Flag(TypedDict):
         "no_verdict",
         "instructions_changed",
         "run_limit",
+        "overage",
         "left_out",
     ]
     message: str
+
+
+OVERAGE: Flag = {
+    "code": "overage",
+    "message": "paid overage: it used credits beyond a subscription",
+}
 
 
 class DeliveryOutcome(TypedDict):
@@ -187,11 +194,10 @@ def _run_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         }
     for _, text in left_out_of(replica, task_id):
         yield {"code": "left_out", "message": f"left out: {text}"}
-    kept = [
-        run
-        for run in runs_of(replica, task_id)
-        if run.is_delivered or (run.result and is_ok(run.result))
-    ]
+    runs = runs_of(replica, task_id)
+    if any(run.reported.is_overage for run in runs):
+        yield OVERAGE
+    kept = [run for run in runs if run.is_delivered or (run.result and is_ok(run.result))]
     if kept and kept[-1].reported.no_verdict:
         yield {
             "code": "no_verdict",

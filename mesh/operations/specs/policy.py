@@ -430,6 +430,13 @@ _RECORD: Final = Operation(
             default=False,
             help="Flag the attempt: its agent did not say whether the task is finished.",
         ),
+        Argument(
+            "overage",
+            "flag",
+            default=False,
+            is_cli_argument=False,
+            help="Flag the task: paid credits served after a subscription's allowance.",
+        ),
         Argument("partial", "flag", default=False, help="Mark the totals as lower bounds."),
         _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),

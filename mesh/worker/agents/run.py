@@ -109,7 +109,10 @@ class AgentRun:
 
     def feed(self, stream: Stream, text: str) -> None:
         transcript, reconnections = self.transcript, self.transcript.reconnections
+        was_overage = transcript.is_overage
         self._read(stream, text)
+        if self.session and transcript.is_overage and not was_overage:
+            self.session.warn("the subscription's allowance is used up, and paid credits are used")
         if not self._is_remembered:
             # Now, since the worker may be killed.
             self._remember()
@@ -292,6 +295,7 @@ class AgentRun:
             "agent_session": transcript.session and transcript.session[:_LABEL_CHARACTERS_MAX],
             "model": transcript.model and transcript.model[:_LABEL_CHARACTERS_MAX],
             "no_verdict": has_no_verdict or None,
+            "overage": transcript.is_overage or None,
             "partial": transcript.omits_usage or None,
         }
         return evolve(report, records=(Call("usage_record", usage), *report.records))

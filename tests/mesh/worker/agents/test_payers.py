@@ -11,6 +11,8 @@ import pytest
 from mesh.worker.agents.driver import AGENTS, PROFILES
 from mesh.worker.agents.payers import declined, who_pays
 from mesh.worker.git.project_values import STATE_FILE
+from tests.mesh.features.members import mesh_of
+from tests.mesh.worker.agents.test_driver import conclude, result_event
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.sandbox.test_lender import STORE, stored, write
 
@@ -64,3 +66,18 @@ def test_no_settings_break_it(home, monkeypatch):
         tail = random.choice(("=1", ".a=1", ".a.env_key=[]", ".a={}", "["))
         write(home / ".codex/config.toml", f'model_provider="a"\nmodel_providers{tail}')
         assert all(who_pays(profile, home) for profile in PROFILES.values())
+
+
+@pytest.mark.parametrize("is_overage", [False, True])
+@pytest.mark.parametrize("ending", ["done", "fail"])
+async def test_paid_overage_is_in_the_report(tmp_path, is_overage, ending):
+    limit = {"status": "allowed", "overageStatus": "rejected", "isUsingOverage": is_overage}
+    event = json.dumps({"type": "rate_limit_event", "rate_limit_info": limit})
+    usage = conclude("claude", f"{event}\n{result_event('DONE: Yes.')}").records[0].arguments
+    async with mesh_of(tmp_path) as mesh:
+        anna, task = mesh.anna, await mesh.anna.new("Pay", set=[["max_retries", 0]])
+        await anna.do("claim", node=task)
+        given = {name: value for name, value in usage.items() if value is not None}
+        await anna.do("usage_record", **given | {"node": task})
+        await anna.do(ending, node=task)
+        assert ('"code": "overage"' in json.dumps(await anna.do("report"))) == is_overage
