@@ -190,6 +190,12 @@ class Assignment:
     start: StartingPoint | None = None
     trust: tuple[str, ...] = ()
 
+    @property
+    def repaired_branch(self) -> object:
+        """The target that the task is to repair, if any."""
+        task: Mapping[str, Any] = self.task
+        return task["fields"].get("repairs")
+
 
 @frozen
 class Command:

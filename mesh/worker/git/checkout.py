@@ -126,7 +126,7 @@ class GitCheckout:
                 report = evolve(report, outcome=Outcome.TASK_FAILED, text="\n".join(problems))
             elif not files:
                 branch.notes.append("No changes.")
-                is_repair = self.assignment.task["fields"].get("repairs")
+                is_repair = self.assignment.repaired_branch
                 report = self.check(change, report) if is_repair else report
         branch.close()
         found: dict[str, object] = {}

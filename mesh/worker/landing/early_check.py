@@ -146,7 +146,7 @@ class EarlyCheck:
             raise Unavailable("the project's check has just changed")
         without, merge, place = self._merges(client, merger, change)
         judge = TargetJudge(target, merger, client)
-        is_repair = assignment.task["fields"].get("repairs") == target.remote.branch
+        is_repair = assignment.repaired_branch == target.remote.branch
         turn = steps.Turn(target.schedule, has_check=True, patience_s=0, is_repair=is_repair)
         event: steps.Event = steps.Merged(
             merger.tree_of(without), merger.tree_of(merge), is_predicted=False
