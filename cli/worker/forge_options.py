@@ -63,7 +63,7 @@ def start_writer(
     """Route *lander* through pull requests. The writer resigns when the command ends."""
     writer = settings.writer(lander)
     writer.project = linked_project()
-    hint = "set GH_TOKEN for GitHub, or GITEA_TOKEN for Gitea and Forgejo"
+    hint = "run `gh auth login` or set GH_TOKEN for GitHub, or GITEA_TOKEN for Gitea and Forgejo"
     if writer.connect is None:
         if needs_token:
             raise Precondition("this machine has no token for the forge", hint=hint)

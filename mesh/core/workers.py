@@ -66,3 +66,8 @@ class ClaimState(StrEnum):
         if operation == "done":
             return self in {ClaimState.HELD, ClaimState.SUPERSEDED}
         return self is ClaimState.HELD or (self is ClaimState.BLOCKED and operation == "release")
+
+
+def disputed_key(head: str) -> str:
+    """Return the key by which a pull request's record notes a conflict that only the forge sees."""
+    return f"disputed:{head[:8]}"

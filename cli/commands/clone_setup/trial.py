@@ -187,7 +187,9 @@ class _Run:
         if protection.is_protected is None:
             if uses_pulls:
                 reason = protection.why_unknown
-                self.app.warning(f"another machine must open the pull requests, since {reason}")
+                self.app.warning(
+                    f"nothing lands unless another machine opens the pull requests, since {reason}"
+                )
         elif protection.is_protected and not uses_pulls:
             # Its rules may exempt this user, and only a push would tell.
             self.app.warning(

@@ -9,6 +9,7 @@ from typing import Final
 
 from attrs import field, frozen
 
+from mesh.core.workers import disputed_key
 from mesh.worker.forge.protocol import (
     Job,
     MergeState,
@@ -31,6 +32,8 @@ STUCK_S: Final = 6 * 3_600.0
 MISSING_S: Final = 30 * 60.0
 #: The forge's state may lag this far behind the end of CI. A guess.
 _LAG_S: Final = 60.0
+#: Gitea also reports a conflict while it is finding out. It is believed after this long. A guess.
+DISPUTED_S: Final = 300.0
 #: A comment with this and a commit lets a pull request merge without a CI result.
 RELEASE: Final = "/no-ci"
 
@@ -85,6 +88,7 @@ class Observation:
         is_dequeued: The merge queue has dropped this head; what failed there is in *jobs*.
         has_turn: No other pull request has been updated in order to merge next.
         unknown_s: For how long the forge has given no merge state.
+        disputed_s: For how long it has reported a conflict of these commits that git does not find.
         held: Why a stacked pull request cannot be merged whatever its state, if so.
     """
 
@@ -105,6 +109,7 @@ class Observation:
     is_dequeued: bool = False
     has_turn: bool = True
     unknown_s: float = 0.0
+    disputed_s: float = 0.0
     held: Wait | None = None
 
     @property
@@ -199,7 +204,8 @@ def decide(
     seen: Observation, *, merges: bool, squash: bool = False
 ) -> Return | Wait | Merge | Update:
     """Return the next action; with *merges*, a pull request need not wait for a person."""
-    held = _for_findings(seen) or _for_results(seen, merges=merges) or _for_people(seen)
+    held = _for_findings(seen) or _for_dispute(seen)
+    held = held or _for_results(seen, merges=merges) or _for_people(seen)
     if held := held or _for_stack(seen, merges=merges) or _for_rules(seen):
         return held
     if not merges:
@@ -233,6 +239,20 @@ def _for_findings(seen: Observation) -> Return | Wait | None:
         keys = tuple(seen.key("excused", job.name) for job in failed)
         return Wait(f"fails {_names(failed)}, which fails on {seen.pull.base} too", keys=keys)
     return None
+
+
+def dispute(pull: PullRequest) -> str:
+    """Describe a conflict that only the forge sees, as it ignores `merge=union` and drivers."""
+    return (
+        f"conflicts with {pull.base} for the forge, although git merges it: if that lasts, merge "
+        f"{pull.base} into {pull.branch}, and push"
+    )
+
+
+def _for_dispute(seen: Observation) -> Wait | None:
+    if seen.disputed_s <= DISPUTED_S:
+        return None
+    return Wait(dispute(seen.pull), keys=(disputed_key(seen.pull.head),))
 
 
 def _return(

@@ -118,6 +118,14 @@ def find_tokens(location: Location, environment: Mapping[str, str]) -> dict[str,
     return tokens
 
 
+def token_of_gh(location: Location) -> str:
+    """Return the token of the present `gh` login, which replaces that of an earlier one."""
+    for token in find_tokens(location, {}).values():
+        masking.WITHHELD[f"FORGE_TOKEN_{len(masking.WITHHELD)}"] = token
+        return token
+    raise TokenRefused(f"gh has no login for {location.host}", hint="log in: gh auth login")
+
+
 def connect(
     location: Location,
     tokens: Mapping[str, str],

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 from urllib.parse import quote
 
+from attrs import evolve
+
 from mesh.worker.forge.protocol import Rules
 from mesh.worker.forge.rest import Rest, text, unless
 
@@ -72,7 +74,8 @@ def _summary(branch: Any) -> tuple[Rules | None, bool]:
     """A branch also reads as protected if only rulesets apply."""
     if not branch["protected"]:
         return None, False
-    return _classic(branch["protection"]), bool(branch["protection"].get("enabled"))
+    is_classic = bool(branch["protection"].get("enabled"))
+    return evolve(_classic(branch["protection"]), is_protected=is_classic), is_classic
 
 
 def _of_ruleset(found: Any) -> Rules:

@@ -3,21 +3,24 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cache, partial
 
 from attrs import evolve, field, frozen
 
 from mesh.core.errors import UsageError
 from mesh.observe import masking
+from mesh.worker.clock import Clock
 from mesh.worker.forge.discovery import (
     TOKEN_VARIABLES,
     Location,
     connect,
     find_tokens,
     printed_token,
+    token_of_gh,
 )
 from mesh.worker.forge.evidence import Preferences
+from mesh.worker.forge.protocol import Forge
 from mesh.worker.forge.writer import Writer
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.landing.lander import Lander
@@ -60,14 +63,7 @@ class ForgeSettings:
         def setting(name: str) -> list[str]:
             return list(filter(None, server.repository.setting(f"mesh.{name}")))
 
-        commands = setting("forgeTokenCommand")
-        renew = partial(printed_token, commands[-1]) if commands else None
-        tokens = (
-            dict.fromkeys(TOKEN_VARIABLES, renew())
-            if renew
-            else find_tokens(location, self.variables)
-        )
-        masking.WITHHELD.update(tokens)
+        log_in = partial(self._connector, location, setting("forgeTokenCommand"), clock)
         # Git's credential helper may be `gh`, which reads the token from the environment.
         server.link.secrets = self.variables
         selection = {**lander.target.selection, "pull_request": True}
@@ -76,7 +72,8 @@ class ForgeSettings:
         lander.route = writer = Writer(
             lander,
             server=server,
-            connect=cache(partial(connect, location, tokens, clock, renew)) if tokens else None,
+            connect=log_in(),
+            log_in=log_in,
             preferences=Preferences(
                 ignored_jobs=tuple(setting("ignoreJob")), review_apps=tuple(setting("reviewApp"))
             ),
@@ -87,3 +84,18 @@ class ForgeSettings:
             take_over=self.take_over,
         )
         return writer
+
+    def _connector(
+        self, location: Location, commands: list[str], clock: Clock
+    ) -> Callable[[], Forge] | None:
+        """Return what opens the forge; None while this machine has no token."""
+        renew: Callable[[], str] | None = None
+        if commands:
+            renew = partial(printed_token, commands[-1])
+            tokens = dict.fromkeys(TOKEN_VARIABLES, renew())
+        else:
+            tokens = find_tokens(location, self.variables)
+            if not any(self.variables.get(name, "").strip() for name in tokens):
+                renew = partial(token_of_gh, location)
+        masking.WITHHELD.update(tokens)
+        return cache(partial(connect, location, tokens, clock, renew)) if tokens else None

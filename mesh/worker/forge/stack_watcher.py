@@ -20,6 +20,7 @@ from mesh.worker.forge.decisions import Wait
 from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, State
 from mesh.worker.git import stack
 from mesh.worker.git.change import bases_of
+from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.remote import TargetRefused
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.protocols import Client, as_pairs
@@ -106,6 +107,26 @@ class StackWatcher:
         base = self._wanted_base(task, record)
         if pull.state is not State.OPEN or base is None:
             return pull
+        if base == self.server.branch and self._is_on_target(record, pull):
+            # A person has merged the stack. A forge refuses to move an empty pull request.
+            return evolve(pull, base=base)
+        return self._placed(client, task, record, pull, base)
+
+    def _is_on_target(self, record: PullRequestRecord, pull: PullRequest) -> bool:
+        server, own = self.server, record["own"]
+        if record["base"] == server.branch or not (own and pull.head):
+            return False
+        return merged_as(server.repository, server.known_tip(), pull.head, own) is not None
+
+    def _placed(
+        self,
+        client: Client,
+        task: ForgeTask,
+        record: PullRequestRecord,
+        pull: PullRequest,
+        base: str,
+    ) -> PullRequest | None:
+        """Move *pull* to *base*; return None if it needs a turn or a later poll first."""
         # At the bottom, a person may move it to another branch like any pull request.
         is_placed = base == record["base"] == self.server.branch
         if pull.base != base and not is_placed:

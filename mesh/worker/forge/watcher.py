@@ -20,6 +20,7 @@ from mesh.worker.forge.decisions import (
     Update,
     Wait,
     decide,
+    dispute,
     step_for,
 )
 from mesh.worker.forge.evidence import Evidence
@@ -94,6 +95,8 @@ class Watcher:
     #: found not to be merged.
     _unknown_since_s: dict[str, float] = field(factory=dict)
     _unmerged: dict[str, tuple[str, str]] = field(factory=dict)
+    #: By task: the commits whose conflict only the forge sees, and since when.
+    _disputes: dict[str, tuple[object, float]] = field(factory=dict)
     #: The task whose pull request was updated in order to merge next.
     _turn: str | None = None
 
@@ -116,7 +119,13 @@ class Watcher:
 
     def begin_poll(self, client: Client, tasks: Sequence[ForgeTask]) -> None:
         """Forget all but *tasks*, and take from their records what a restart would lose."""
-        for memory in (self._visits, self._requests, self._unknown_since_s, self._unmerged):
+        for memory in (
+            self._visits,
+            self._requests,
+            self._unknown_since_s,
+            self._unmerged,
+            self._disputes,
+        ):
             for gone in memory.keys() - {task["id"] for task in tasks}:
                 del memory[gone]
         now_s = client.clock.wall()
@@ -298,6 +307,10 @@ class Watcher:
             self._unknown_since_s.pop(key, None)
         else:
             seen = evolve(seen, unknown_s=now_s - self._unknown_since_s.setdefault(key, now_s))
+        earlier, commits = self._disputes.pop(key, None), (pull.head, pull.base_tip)
+        if seen.pull.may_conflict and not (seen.conflicts or held or pull.is_draft):
+            self._disputes[key] = earlier if earlier and earlier[0] == commits else (commits, now_s)
+            seen = evolve(seen, disputed_s=now_s - self._disputes[key][1])
         return evolve(seen, has_turn=self._turn in {None, key})
 
     def _pass_turn(self, task: ForgeTask) -> None:
@@ -383,7 +396,8 @@ class Watcher:
             assert isinstance(wait, Wait)
             return evolve(wait, keys=(key,))
         is_passing = refusal.is_passing and is_recent
-        return Wait(f"cannot be merged yet: {refusal.reason}", not is_passing, is_passing)
+        why = f"it {dispute(pull)}" if pull.may_conflict and tries > 1 else refusal.reason
+        return Wait(f"cannot be merged yet: {why}", not is_passing, is_passing)
 
 
 def _has_turn(task: ForgeTask, now_s: float) -> bool:

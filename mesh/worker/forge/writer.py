@@ -46,12 +46,14 @@ class Writer:
 
     Attributes:
         connect: Returns the forge. None without a token: its lander then does nothing.
+        log_in: Looks for a token again, since a keyring is locked at boot; returns *connect*.
         failure: Why the last poll was incomplete.
     """
 
     lander: Lander = field(repr=False, eq=False)
     server: ServerRemote = field(kw_only=True)
     connect: Callable[[], Forge] | None = field(kw_only=True)
+    log_in: Callable[[], Callable[[], Forge] | None] = field(kw_only=True, default=lambda: None)
     poll_s: float = field(kw_only=True)
     merges: bool = field(kw_only=True, default=False)
     opens_stacks: bool = field(kw_only=True, default=False)
@@ -159,6 +161,7 @@ class Writer:
         until_s = client.clock.now() + POLL_SLICE_S
         try:
             self._find_merged(client)
+            self.connect = self.connect or self.log_in()
             if self.connect is None:
                 return
             if self._assume(client, self._pulls):

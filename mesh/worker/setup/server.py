@@ -126,7 +126,8 @@ def find_protection(
             names = (
                 "GH_TOKEN" if location.is_hosted_by_github else "GITEA_TOKEN or GH_ENTERPRISE_TOKEN"
             )
-            return Protection(location.host, None, f"there is no token in {names}")
+            why = f"there is no token in {names}, and none from `gh auth login`"
+            return Protection(location.host, None, why)
         rules = discovery.connect(location, tokens, renew=renew).rules(target.branch)
     except MeshError as error:
         return Protection(location.host, None, error.message)

@@ -413,3 +413,13 @@ def test_a_lost_answer_duplicates_nothing_and_any_writer_follows_the_stack(stack
 def test_without_the_option_a_dependant_waits(stack):
     stack.restart(open_stacks=False).chain("ab")
     assert stack.team.site.pull_numbers() == [1] and stack.wait("b")["code"] == "queued"
+
+
+def test_a_stack_whose_top_a_person_has_merged_with_git_is_done(stack_on_each):
+    stack = stack_on_each.chain("abc")
+    top = f"origin/{stack.branch('c')}"
+    sh(stack.team.clone("person"), f"git pull -q; git merge -q --no-ff -m all {top}; git push -q")
+    # Unlike GitHub, the stand-in does not notice the push. Any other task would fetch it.
+    stack.worker.lander.remote.fetch(stack.worker.client)
+    stack.until_done("abc")
+    assert not stack.team.forge.open_pulls()
