@@ -390,14 +390,17 @@ class Worker:
         A merge may complete a task and so unblock others.
         """
         # In this order, since work moves from review to landing, and from there frees tasks.
-        if self.reviewer is not None and not self.reviewer.is_empty(self.reviewer.connection):
+        if self._has_reviews():
             self._closing.wait(_IDLE_S / 2)
             return False
         # This job must stay free for tasks, so it never lands anything itself.
         if not self._landing_lock.acquire(timeout=_IDLE_S):
             return False
         try:
-            is_expecting = self.landing is not None and self.landing.is_expecting(self.connection)
+            # The lander may have delivered a revert meanwhile.
+            is_expecting = self.landing is not None and (
+                self._has_reviews() or self.landing.is_expecting(self.connection)
+            )
         except (MeshError, OSError) as error:
             self.connection.note(f"landing: {error}")
             is_expecting = False
@@ -406,6 +409,13 @@ class Worker:
         if is_expecting:
             self._closing.wait(_IDLE_S / 4)
         return not is_expecting and self.is_empty(job)
+
+    def _has_reviews(self) -> bool:
+        if (reviewer := self.reviewer) is None:
+            return False
+        # Nobody is offered the review of their own delivery, so ask in a session that makes none.
+        session = job_session(0, self.connection.process, self.name)
+        return not reviewer.is_empty(evolve(reviewer.connection, session=session))
 
     def _keep_landing(self, landing: LandingJob) -> None:
         host = Host(self._closing.is_set, self._landing_lock, has_tasks=True)

@@ -27,7 +27,7 @@ from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
-from mesh.worknode.gates import checked_task
+from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.obstacles import (
@@ -240,8 +240,8 @@ class Backlog:
                 continue
             if (is_blocked := blocked.get(row.parent)) is None:
                 is_blocked = blocked[row.parent] = self._blocks_children(node, full, now_ms)
-            # An ancestor may wait for this very task, which then does not wait with its siblings.
-            if is_blocked and (row.blocks or self._waiting.get(node)):
+            # Neither a check nor a task that an ancestor waits for need wait with its siblings.
+            if is_blocked and (row.blocks or self._waiting.get(node) or VALIDATE in row.skills):
                 is_blocked = self.obstacle(node, now_ms) is not None
             if not is_blocked:
                 yield node
@@ -465,12 +465,18 @@ class Backlog:
         """Return a task's open dependencies and subtasks, and those that its ancestors pass on."""
         self.refresh()
         found = set(self._waits_for(node))
-        for ancestor in ancestors_of(self.store, node):
+        for ancestor in () if self._checks_delivery(node) else ancestors_of(self.store, node):
             row = self.row(ancestor)
             needs = self._open_needs(ancestor) if row and (row.is_open or not row.is_task) else ()
             if needs and (obstacle := inherited_dependencies(self, node, ancestor, needs)):
                 found.update(obstacle.on)
         return sorted(found)
+
+    def _checks_delivery(self, node: WorknodeId) -> bool:
+        """Whether *node* checks delivered work, which may be stacked on what has yet to land."""
+        checked = checked_task(self.store, node)
+        row = self.row(checked) if checked else None
+        return row is not None and row.parked is Stage.REVIEW
 
     def _parked_obstacle(self, node: WorknodeId, stage: Stage) -> Obstacle:
         if stage is Stage.LANDING and (suspension := self.suspension(node)):
@@ -533,6 +539,8 @@ class Backlog:
             if is_stacked:
                 continue
             needs = self._open_needs(ancestor) if row.is_open or not row.is_task else ()
+            if needs and not ignore_dependants and self._checks_delivery(node):
+                continue
             # For a child that nothing depends on, the result is the same as for its parent.
             start = (ignore_dependants and self.parent(node)) or node
             if needs and (obstacle := inherited_dependencies(self, start, ancestor, needs)):
