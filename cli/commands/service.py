@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import platform
 import re
 import shlex
 import subprocess
@@ -17,7 +18,10 @@ import click
 
 from cli.app import App
 from cli.commands.landing import land
+from cli.commands.up_down import start_node
 from cli.commands.work import stop_signals, work
+from cli.daemon import settings as node_settings
+from cli.daemon import spawn
 from cli.daemon.service_files import Service, mesh_command, service_of
 from cli.daemon.worker_service import (
     FAILED,
@@ -39,6 +43,12 @@ from mesh.storage.home import Home
 MANAGER_S_MAX: Final = 600.0
 #: How long an installation watches a worker or lander for a failure at its start.
 START_S_MAX: Final = 45.0
+#: How long launchd, which does not wait for a job, gets to start the node.
+_NODE_START_S: Final = 15.0
+_WSL: Final = (
+    "WSL stops with its last terminal, whatever services run; keep one open, or set "
+    "instanceIdleTimeout=-1 under [general] in %UserProfile%\\.wslconfig"
+)
 _NO_MANAGER_HINT: Final = "instead, configure your service manager to run `mesh up --foreground`"
 _LINGER_FOLDER: Final = Path("/var/lib/systemd/linger")
 #: A service manager gives no useful value for these, and they hold no secret.
@@ -77,9 +87,18 @@ def _define_service(words: Sequence[str], variables: Sequence[str]) -> Definitio
                 hint="export the variable, and pass only its name",
             )
     kept = {name: os.environ[name] for name in (*_KEPT, *variables) if name in os.environ}
+    if "PATH" in kept:
+        kept["PATH"] = os.pathsep.join(map(_lasting, kept["PATH"].split(os.pathsep)))
     return Definition(
         str(Path.cwd()), [name, *(["--watch"] if command is land else []), *rest], kept
     )
+
+
+def _lasting(folder: str) -> str:
+    """Resolve a folder of PATH whose link lasts for one login. Other links follow updates."""
+    runtime = os.environ.get("XDG_RUNTIME_DIR") or "/run/user"
+    is_passing = "fnm_multishells" in Path(folder).parts or Path(folder).is_relative_to(runtime)
+    return os.path.realpath(folder) if is_passing else folder
 
 
 def _files_for(home: Path, definition: Definition, name: str | None) -> ServiceFiles:
@@ -167,7 +186,7 @@ def install(
     With `work` or `land` and their arguments, it runs that command in the current folder whenever
     the node runs. After the node has restarted, as in an upgrade, the command finishes its tasks
     and restarts too. Installing it again replaces it. In a clone that `mesh setup` has prepared,
-    the command defaults to a bare `work`, which is installed beside the node's service.
+    the command defaults to a bare `work`, and a running node is restarted as a service too.
     """
     home, files = _home(app), None
     is_set_up = not words and clone_settings().project is not None
@@ -188,20 +207,56 @@ def install(
     if is_printed:
         app.done({**_data(unit), "text": unit.text}, unit.text.rstrip())
         return
-    if is_bare and not _is_running(home):
-        node = service_of(home.path, is_system=system, has_desktop=has_desktop)
-        if not node.path.exists():
-            _install(node)
-            app.note(f"{node.name} is started")
+    is_handed_over = is_set_up and _hand_over(app, home, system=system, has_desktop=has_desktop)
     if files is not None:
         _install_worker(app, unit, files, definition, is_system=system)
     else:
-        if home.lock_path.exists():
-            # Fail now if a node is running: the service would be refused and retry forever.
-            home.lock().release()
-        _install(unit)
+        if not is_handed_over:
+            _install_node(home, unit)
         app.done(_data(unit) | {"active": True}, f"✓ {unit.name} is started\n  {unit.path}")
     _note_limits(app, system=system, has_desktop=has_desktop, is_worker=files is not None)
+
+
+def _install_node(home: Home, unit: Service) -> None:
+    if home.lock_path.exists():
+        # Fail now if a node is running: the service would be refused and retry forever.
+        home.lock().release()
+    _install(unit)
+
+
+def _has_node_service(home: Path) -> bool:
+    return any(service_of(home, is_system=it).path.exists() for it in (False, True))
+
+
+def _hand_over(app: App, home: Home, *, system: bool, has_desktop: bool) -> bool:
+    """Give the node a service if it has none. A running node comes back even if that fails."""
+    was_running = _is_running(home)
+    if _has_node_service(home.path) or (was_running and home.path.stat().st_uid != os.geteuid()):
+        return False
+    unit = service_of(home.path, is_system=system, has_desktop=has_desktop)
+    for name in node_settings.environment():
+        variable = node_settings.variable_of(name)
+        app.note(f"the node's service lacks {variable}; to keep it: mesh config set {name} VALUE")
+    if was_running:
+        # These fail without a service manager, before the node is stopped.
+        for argv in unit.install[:-1]:
+            _run(argv)
+        app.call("down")
+        spawn.wait_until_stopped(
+            home, spawn.CLOSING_S_MAX, lambda _: app.progress("stopping the node")
+        )
+    try:
+        _install_node(home, unit)
+        _wait_while(app, lambda: home.find_socket() is None, "starting the node", _NODE_START_S)
+    finally:
+        if is_back := was_running and not _is_running(home):
+            start_node(app)
+    app.note(
+        f"{unit.name} has not started, so the node runs as before"
+        if is_back
+        else f"{unit.name} is started"
+    )
+    return True
 
 
 def _is_running(home: Home) -> bool:
@@ -221,6 +276,8 @@ def _note_limits(app: App, *, system: bool, has_desktop: bool, is_worker: bool) 
         app.note(f"if peers or a git server say `No route to host`: {LOCAL_NETWORK_REMEDY}")
     elif not system and not _lingers():
         app.note("it runs only while you are logged in; to change that: loginctl enable-linger")
+    if "microsoft" in platform.release().lower():
+        app.note(_WSL)
 
 
 def _is_mac() -> bool:
@@ -264,9 +321,8 @@ def _install_worker(
 ) -> None:
     """Start the service, and take it back if its command fails in the service's environment."""
     if unit.path.exists():
-        _uninstall(old := service_of(files.home, is_system=is_system, worker=files.name))
         # launchd refuses a job until its predecessor has ended.
-        _wait_while(app, lambda: _execute(old.status).returncode == 0, f"stopping {files.name}")
+        _end(app, service_of(files.home, is_system=is_system, worker=files.name))
     try:
         files.save(definition)
     except OSError as error:
@@ -288,12 +344,14 @@ def _install_worker(
         )
     data = _worker_data(files, is_system=is_system)
     app.done(data, f"✓ {_worker_line(data)}\n  {unit.path}")
-    if not any(service_of(files.home, is_system=s).path.exists() for s in (False, True)):
+    if not _has_node_service(files.home):
         app.note("to start the node at boot too: mesh down, then mesh service install")
 
 
-def _wait_while(app: App, condition: Callable[[], bool], progress: str) -> None:
-    deadline_s = time.monotonic() + START_S_MAX
+def _wait_while(
+    app: App, condition: Callable[[], bool], progress: str, limit_s: float = START_S_MAX
+) -> None:
+    deadline_s = time.monotonic() + limit_s
     while condition() and time.monotonic() < deadline_s:
         app.progress(progress)
         time.sleep(0.2)
@@ -383,6 +441,25 @@ def remove(app: App, *, system: bool, name: str | None) -> None:
     if files is not None:
         files.delete()
     app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
+
+
+def remove_services_in(app: App, clone: Path) -> list[str]:
+    """Stop and uninstall the workers and landers of *clone*, and return their names."""
+    listed = ServiceFiles.all_in(app.home.path)
+    own = [files for files in listed if Path(files.load().folder).is_relative_to(clone)]
+    for files in own:
+        for is_system in (False, True):
+            if (
+                unit := service_of(files.home, is_system=is_system, worker=files.name)
+            ).path.exists():
+                _end(app, unit)
+        files.delete()
+    return [files.name for files in own]
+
+
+def _end(app: App, unit: Service) -> None:
+    _uninstall(unit)
+    _wait_while(app, lambda: _execute(unit.status).returncode == 0, f"stopping {unit.name}")
 
 
 def _uninstall(unit: Service) -> None:

@@ -131,6 +131,15 @@ def options_of(
     )
 
 
+def start_node(app: App) -> dict[str, Any]:
+    """Start the node in the background, with its saved settings."""
+    from cli.daemon import spawn  # noqa: PLC0415 - beside its use
+
+    flags: dict[str, Any] = dict.fromkeys(("listen", "peers", "advertise", "relays"), ())
+    options = options_of(app, **flags, mdns=None, reset=False, beat=None, region=None)
+    return spawn.start(options, app.progress)
+
+
 @command("up")
 @running_options
 @click.option(

@@ -22,6 +22,8 @@ from typing import IO, Final
 from attrs import asdict, define, frozen
 
 from mesh.core.errors import MeshError, NotFound, StorageError
+from mesh.observe.masking import Masker
+from mesh.storage import setup_notices
 from mesh.storage.home import Home
 from mesh.storage.worker_registry import Registration, registrations
 
@@ -92,6 +94,15 @@ class ServiceFiles:
         """Delete all but the log."""
         for suffix in ("json", "state"):
             self.path(suffix).unlink(missing_ok=True)
+        self.note_failure(None)
+
+    def note_failure(self, why: str | None) -> None:
+        """Tell the node that the command fails, or with None that it no longer does."""
+        hint = f"see `mesh service status {self.name}` there; it is tried again every minute"
+        notice = setup_notices.Notice(f"the service {self.name} fails: {why}", hint)
+        with suppress(OSError):
+            path = setup_notices.path_of(self.home, self.name, setup_notices.SERVICES)
+            setup_notices.write(path, notice if why else None, time.time_ns() // 1_000_000)
 
     def state(self) -> str:
         try:
@@ -145,7 +156,9 @@ class Supervisor:
                 log.write(f"cannot start in {definition.folder}: {error}\n".encode())
                 code = 1
         deadline_s = time.monotonic() + FAILED_PAUSE_S
-        if code:
+        if code and not self.stopping.is_set() and not self._is_node_new():
+            last = Masker(definition.environment).mask(self.files.last_output()).rpartition("\n")[2]
+            self.files.note_failure(f"{last} (exit code {code})")
             self._wait(FAILED, lambda: self._is_node_new() or time.monotonic() >= deadline_s)
         else:
             self._wait(DRAINED, self._is_node_new)
@@ -172,6 +185,8 @@ class Supervisor:
                 return bool(registration()) if is_worker else time.monotonic() >= settled_s
 
             self._wait(STARTING, lambda: has_ended() or has_started())
+            if not has_ended():
+                self.files.note_failure(None)
             self._wait(RUNNING, lambda: has_ended() or self._is_node_new())
             if worker := registration():
                 worker.drain()
