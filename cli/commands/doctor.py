@@ -299,6 +299,8 @@ def _node(app: App, home: Home) -> Iterator[Finding]:
         )
     yield from findings.check_node(status)
     yield from _index(app)
+    with suppress(MeshError):  # An older node has none.
+        app.call("warnings")
     if is_running:
         yield from findings.check_network(status)
 

@@ -926,6 +926,11 @@ class ProgressArgs(TypedDict):
     branch: str | None
 
 
+class ProjectModeArgs(TypedDict):
+    node: str | None
+    unattended: bool
+
+
 class PsArgs(TypedDict):
     all: bool
 
@@ -1364,6 +1369,10 @@ class VotersRemoveArgs(TypedDict):
 
 
 WaitArgs = TypedDict("WaitArgs", {"node": str, "for": str, "timeout": str | None, "seconds": float})
+
+
+class WarningsArgs(TypedDict):
+    pass
 
 
 class WatchArgs(TypedDict):

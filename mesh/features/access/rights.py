@@ -57,8 +57,15 @@ def has_lost_permission(
     is_revoked = any(act.cut is not None and act.cut.target == leaf for act in ledger.cuts_of(leaf))
     if used is not None and used.akind == SESSION and is_revoked:
         return True
-    births = replica.store.authorization_origins()
-    return not ledger.is_current_root(author) and not any(
+    return not has_permission(replica, author, worknode_id, perms, at_ms=at_ms)
+
+
+def has_permission(
+    replica: Replica, author: NodeKey, worknode_id: WorknodeId, perms: int, *, at_ms: int
+) -> bool:
+    """Whether the node *author* has one of *perms* on an item."""
+    ledger, births = replica.entry_store.ledger, replica.store.authorization_origins()
+    return ledger.is_current_root(author) or any(
         grant.perms & perms and births.missing_ancestor(worknode_id, frozenset(grant.scopes))[0]
         for grant in _grants(ledger, author, at_ms)
     )

@@ -7,12 +7,16 @@ import json
 import os
 import re
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote, urlsplit
 
 from mesh.core.effects import Log
 from mesh.operations.version import VERSION
+from mesh.storage import setup_notices
+from mesh.storage.setup_notices import CHANNELS, Notice
 from mesh.worknode.redaction import redacted
 from mesh.worknode.text import iso
 
@@ -25,6 +29,10 @@ _SMTP_PORT: Final = 25
 _SMTPS_PORT: Final = 465
 #: Discord rejects a longer `content`.
 _DISCORD_CHARACTERS: Final = 2_000
+#: ntfy turns a longer message into an attachment.
+_NTFY_BYTES: Final = 4_000
+#: The hosts of Teams' workflows.
+_TEAMS: Final = (".logic.azure.com", ".api.powerplatform.com")
 CONSOLE: Final = "console"
 FILE: Final = "file:"
 MAIL: Final = "mailto:"
@@ -73,6 +81,37 @@ def undelivered(channel: str, error: Exception) -> Log:
     return Log("error", "alert.not_delivered", fields)
 
 
+def note_outcome(node: Node, channel: str, error: Exception | None) -> None:
+    """Record whether a channel works. Every member reads that, so it has nothing of the address."""
+    notice, kind = None, channel.partition(":")[0]
+    if error is not None:
+        cause, status = getattr(error, "reason", error), getattr(error, "code", None)
+        number = getattr(cause, "errno", None) if isinstance(cause, ConnectionError) else None
+        why = (
+            f"status {status}"
+            if status
+            else os.strerror(number)
+            if number
+            else type(cause).__name__
+        )
+        notice = Notice(
+            f"the last message to an alert channel ({kind}) was not delivered: {why}",
+            f"correct that {kind} address there: mesh config set alerts ADDRESS",
+        )
+    with suppress(OSError):
+        path = setup_notices.path_of(node.home.path, channel, CHANNELS)
+        setup_notices.write(path, notice, node.now().wall_ms)
+
+
+def forget_others(node: Node, channels: Iterable[str]) -> None:
+    """Forget the failures of channels that are no longer among *channels*."""
+    home = node.home.path.absolute()
+    kept = {setup_notices.path_of(home, channel, CHANNELS) for channel in channels}
+    with suppress(OSError):
+        for path in set((home / CHANNELS).glob("*")) - kept:
+            path.unlink()
+
+
 def deliver(channel: str, alert: dict[str, Any], mail_server: str) -> None:
     """
     Send one alert to the console, a file, an email address or a webhook.
@@ -103,12 +142,8 @@ def _summary(alert: dict[str, Any]) -> str:
     return f"{alert['severity'].upper()}: {alert['found']} — {alert['remedy']}"
 
 
-def _post(url: str, alert: dict[str, Any]) -> None:
-    """POST an alert to a webhook, with the JSON keys that Slack, Mattermost and Discord need."""
-    import http.client  # noqa: PLC0415 - slow to import
-    import urllib.error  # noqa: PLC0415 - as above
-    import urllib.request  # noqa: PLC0415 - as above
-
+def webhook_body(url: str, alert: dict[str, Any]) -> tuple[str, bytes]:
+    """Return the content type and body for *url*; by default for Slack, Mattermost and Discord."""
     # An alert may quote a task's text, which must not become a link or mention anybody.
     alert = {key: _MENTION.sub(rf"\g<0>{_BREAK}", text) for key, text in alert.items()}
     message = f"[{alert['mesh']}] {_summary(alert)}"
@@ -117,9 +152,30 @@ def _post(url: str, alert: dict[str, Any]) -> None:
         "content": message[:_DISCORD_CHARACTERS],
         "allowed_mentions": {"parse": []},
     }
+    host = urlsplit(url).hostname or ""
+    # With a template, ntfy reads JSON.
+    if host.startswith("ntfy.") and not re.search("[?&](tpl|template)=", url):
+        text = message.encode()[:_NTFY_BYTES].decode(errors="ignore")
+        return "text/plain; charset=utf-8", text.encode()
+    if host == "chat.googleapis.com":
+        body = {"text": body["text"]}  # It refuses unknown keys.
+    elif host.endswith(_TEAMS):
+        # Unlike a TextBlock, a TextRun is not read as Markdown.
+        block = {"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": message}]}
+        card = {"type": "AdaptiveCard", "version": "1.2", "body": [block]}
+        attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+        body |= {"type": "message", "attachments": [attachment]}
+    return "application/json", json.dumps(body, ensure_ascii=False).encode()
+
+
+def _post(url: str, alert: dict[str, Any]) -> None:
+    import http.client  # noqa: PLC0415 - slow to import
+    import urllib.error  # noqa: PLC0415 - as above
+    import urllib.request  # noqa: PLC0415 - as above
+
+    kind, data = webhook_body(url, alert)
     # Discord rejects urllib's default user agent.
-    headers = {"Content-Type": "application/json", "User-Agent": f"worknode-mesh/{VERSION}"}
-    data = json.dumps(body, ensure_ascii=False).encode()
+    headers = {"Content-Type": kind, "User-Agent": f"worknode-mesh/{VERSION}"}
     request = urllib.request.Request(url, data, headers)  # noqa: S310 - checked by `is_channel`
 
     class Redirects(urllib.request.HTTPRedirectHandler):

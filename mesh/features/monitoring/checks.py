@@ -18,6 +18,7 @@ from mesh.features.policy.budgets import unknown_cost_warning, warning_of
 from mesh.features.policy.spending import all_spending
 from mesh.features.processes.service import supervisor_of
 from mesh.features.reporting.causes import SEPARATE, causes, headline
+from mesh.features.reporting.setup_needed import SERVICE_FAILING, WARNINGS, setup_needed
 from mesh.features.reporting.waits import Found, Waits
 from mesh.node.node import Node
 from mesh.observe.processes import own_memory
@@ -52,6 +53,7 @@ class Check:
         after_s: How long a problem must persist before it raises an alert.
         cool_down_s: The minimum time between alerts for the same problem.
         is_shared: Whether every node finds the same problems; see `senders`.
+        is_warning: Whether `mesh health` only warns of its problems.
     """
 
     name: str
@@ -63,6 +65,7 @@ class Check:
     after_s: float = 0.0
     cool_down_s: float = 3_600.0
     is_shared: bool = False
+    is_warning: bool = False
 
 
 async def _node(node: Node, _: str) -> list[Problem]:
@@ -160,6 +163,10 @@ async def _workers(node: Node, _: str) -> list[Problem]:
     return [*map(_problem, Waits(Context(node, is_running=True)).workers)]
 
 
+async def _services(node: Node, _: str) -> list[Problem]:
+    return [*map(_problem, setup_needed(Context(node, is_running=True), SERVICE_FAILING))]
+
+
 def _problem(found: Found) -> Problem:
     return Problem(found.subject, found.wait["message"], found.wait["hint"])
 
@@ -175,7 +182,7 @@ async def _landing(node: Node, _: str) -> list[Problem]:
             cause["code"] in SEPARATE,
         )
         for cause in await causes(context, node.replica.store.root, for_alerts=True)
-        if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused"}
+        if cause["is_alert"] and cause["code"] not in {"budget", "worker_paused", *WARNINGS}
     ]
 
 
@@ -195,5 +202,6 @@ CHECKS: Final = (
     Check("budgets", _budgets, 5, 5, False, "medium", is_shared=True),
     Check("workers", _workers, 5, 1, False, "high", is_shared=True),
     Check("landing", _landing, 10, 10, False, "high", cool_down_s=600, is_shared=True),
+    Check("services", _services, 30, 5, False, "high", after_s=30, is_shared=True, is_warning=True),
     Check("peers", _peers, 5, 5, False, "critical", cool_down_s=60),
 )

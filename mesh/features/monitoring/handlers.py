@@ -15,6 +15,7 @@ from mesh.features.monitoring.alerts import Problem
 from mesh.features.monitoring.checks import CHECKS
 from mesh.features.monitoring.monitor import backup_folder_of, run_check
 from mesh.features.processes.handlers import is_process, output_of
+from mesh.features.reporting import warnings
 from mesh.operations.args import HealthArgs, LogsArgs
 from mesh.operations.context import Context
 from mesh.worknode.record import CLAIMABLE
@@ -46,7 +47,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     # The check `landing` reads the index only if there is one.
     with suppress(MeshError):
         await lagging_index(context.node)
-    for check in CHECKS:
+    for check in (check for check in CHECKS if not check.is_warning):
         started_s = trio.current_time()
         problems = await run_check(context.node, check, folder)
         # A node removes its socket when it stops in good order.
@@ -64,6 +65,10 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
                 ],
             }
         )
+    # A node that fails a critical check may not answer further questions.
+    if all(result["ok"] for result in results if result["critical"]):
+        with suppress(MeshError):
+            await warnings.warn(context, {})
     return results
 
 

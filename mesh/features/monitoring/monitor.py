@@ -15,7 +15,13 @@ from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError
 from mesh.core.writes import Write
 from mesh.features.monitoring.alerts import Alert, Alerts, Problem
-from mesh.features.monitoring.channels import deliver, payload_of, undelivered
+from mesh.features.monitoring.channels import (
+    deliver,
+    forget_others,
+    note_outcome,
+    payload_of,
+    undelivered,
+)
 from mesh.features.monitoring.checks import CHECKS, Check
 from mesh.features.monitoring.notifier import Notifier, has_notices
 from mesh.features.monitoring.peer_down import (
@@ -26,6 +32,7 @@ from mesh.features.monitoring.peer_down import (
 )
 from mesh.features.monitoring.senders import is_sender, publish_channels
 from mesh.features.reporting import paused_workers, setup_needed
+from mesh.features.tasks import takers
 from mesh.node.node import Node
 from mesh.node.polling import poll
 
@@ -65,11 +72,13 @@ class Monitor:
             await poll(self.node, "profile", self._publish, PUBLISH_S, starts_now=True)
 
     async def _publish(self) -> None:
+        settings = self.settings()
+        forget_others(self.node, settings.get("alerts", ()))
         # A member that may only read has no profile.
         with suppress(Denied):
             await paused_workers.publish(self.node)
             await setup_needed.publish(self.node)
-            settings = self.settings()
+            await takers.publish(self.node)
             await publish_channels(
                 self.node, settings.get("alerts", ()), settings.get("notify", ())
             )
@@ -136,9 +145,11 @@ class Monitor:
                 except (OSError, ValueError) as error:
                     if number == ATTEMPTS_MAX - 1:
                         self.node.log(undelivered(channel, error))
+                        note_outcome(self.node, channel, error)
                         return
                     await trio.sleep(RETRY_S * 8**number)
                 else:
+                    note_outcome(self.node, channel, None)
                     return
         finally:
             self._in_flight -= 1

@@ -24,7 +24,13 @@ from mesh.core.errors import MeshError
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.index.service import index_of
 from mesh.features.monitoring import notices
-from mesh.features.monitoring.channels import deliver, is_remote, payload_of, undelivered
+from mesh.features.monitoring.channels import (
+    deliver,
+    is_remote,
+    note_outcome,
+    payload_of,
+    undelivered,
+)
 from mesh.features.monitoring.notices import KEY_CHARACTERS, Activity, Need, Notice
 from mesh.features.monitoring.senders import channel_digest, sender_rank
 from mesh.features.reporting.survey import Survey
@@ -225,7 +231,9 @@ class Notifier:
                 node.log(undelivered(route.channel, error))
             route.retry_s = self._now_s() + min(RETRY_S * 2 ** min(route.failures, 16), PAUSE_S_MAX)
             route.failures += 1
+            note_outcome(node, route.channel, error)
             return
+        note_outcome(node, route.channel, None)
         now_ms = node.now().wall_ms
         is_steady = (now_ms - told.at_ms) / 1_000 < 2 * PAUSE_S_MAX
         doubled_s = 2 * told.pause_ms / 1_000 if is_steady else 0

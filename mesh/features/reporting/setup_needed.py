@@ -1,8 +1,9 @@
-"""The machines that have yet to run `mesh setup`. Each node copies its notices to its profile."""
+"""What is amiss in each machine's set-up. Each node copies its notices to its profile."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import product
 from typing import Final
 
 from mesh.features.agents.claim_views import is_unresponsive
@@ -13,38 +14,48 @@ from mesh.operations.context import Context
 from mesh.storage import setup_notices
 from mesh.worknode.node_profile import has_left
 
-_FIELD: Final = "_setup_needed"
-#: Clones of one machine, and the characters of a text, so that they fit in one field.
-CLONES_MAX: Final = 8
+SERVICE_FAILING: Final = "service_failing"
+#: The codes that leave the exit code of `mesh health` alone.
+WARNINGS: Final = (SERVICE_FAILING, "channel_failing")
+#: The folder of each code's notices. Its field in a profile is `_CODE`.
+_FOLDERS: Final = {
+    "setup_needed": setup_notices.FOLDER,
+    SERVICE_FAILING: setup_notices.SERVICES,
+    "channel_failing": setup_notices.CHANNELS,
+}
+#: Notices of one machine and code, and the characters of a text, so that they fit in one field.
+NOTICES_MAX: Final = 8
 _CHARACTERS_MAX: Final = 400
 
 
-def _own(node: Node) -> list[list[str]] | None:
-    notices = setup_notices.current(node.home.path, node.now().wall_ms)[:CLONES_MAX]
-    return [[text[:_CHARACTERS_MAX] for text in notice] for notice in notices] or None
+def _own(node: Node, code: str) -> list[list[str]] | None:
+    notices = setup_notices.current(node.home.path, node.now().wall_ms, _FOLDERS[code])
+    return [[text[:_CHARACTERS_MAX] for text in notice] for notice in notices[:NOTICES_MAX]] or None
 
 
 async def publish(node: Node) -> None:
     """Tell the other nodes of this machine's notices, if they have changed."""
-    if (own := _own(node)) != profile_field(node.replica, node.node_key, _FIELD):
-        await node.submit(profile_writes(node.replica, _FIELD, own, node_name=node.name))
+    for code in _FOLDERS:
+        if (own := _own(node, code)) != profile_field(node.replica, node.node_key, f"_{code}"):
+            await node.submit(profile_writes(node.replica, f"_{code}", own, node_name=node.name))
 
 
-def setup_needed(context: Context) -> Iterator[Found]:
-    """Yield the notices of this machine, and of the others that are responsive."""
+def setup_needed(context: Context, *codes: str) -> Iterator[Found]:
+    """Yield the notices with *codes*, or all, of this machine and the others that respond."""
     node, replica = context.node, context.node.replica
     if not context.can_see(replica.store.root):
         return
-    for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
+    authors = sorted({node.node_key, *replica.entry_store.ledger.members()})
+    for code, author in product(codes or _FOLDERS, authors):
         is_own = author == node.node_key
-        rows = _own(node) if is_own else profile_field(replica, author, _FIELD)
+        rows = _own(node, code) if is_own else profile_field(replica, author, f"_{code}")
         if not isinstance(rows, list) or (
             not is_own and (is_unresponsive(context, author) or has_left(replica.store, author))
         ):
             continue
         machine = context.labels()(author) or author.hex()[:8]
-        for row in rows[:CLONES_MAX]:
+        for row in rows[:NOTICES_MAX]:
             match row:
                 case [str(message), str(hint)]:
-                    wait = new_wait("setup_needed", f"on {machine}, {message}", hint)
+                    wait = new_wait(code, f"on {machine}, {message}", hint)
                     yield Found({**wait, "by": machine}, f"{author.hex()} {hint}")

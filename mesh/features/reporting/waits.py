@@ -22,12 +22,14 @@ from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
+from mesh.features.reporting.untaken import UNTAKEN, untaken
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
+from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.names import short_id
@@ -41,11 +43,15 @@ HELD: Final = "held"
 _BEFORE_A_RUN: Final = frozenset({Stage.WAITING, Stage.READY, Stage.RUNNING, Stage.REVIEW})
 #: For the waits that each task has of its own: the heading of their list, and the next step.
 KINDS: Final = {
+    **UNTAKEN,
     "question": ("waiting for an answer", "mesh answer {task} TEXT"),
     "review": ("waiting for a review", "see mesh review {task}, then add --approve or --reject"),
     HELD: ("held for a review", "mesh diff {task}, then mesh review {task} --approve"),
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
-    "agent_review": ("waiting for a reviewer", "in a clone, run: mesh work --checks --agent NAME"),
+    "agent_review": (
+        "waiting for a reviewer",
+        "on a machine that may review, run: mesh work --checks --agent NAME",
+    ),
     "goal": ("waiting for a breakdown", "in a clone, run: mesh work --agent NAME"),
     "judge": (
         "waiting for a judge",
@@ -117,6 +123,7 @@ class Waits:
 
     def __init__(self, context: Context) -> None:
         self._context, self._replica = context, context.node.replica
+        self._takers = Takers(context)
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
@@ -183,6 +190,15 @@ class Waits:
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
 
     def _untaken(self, task: WorknodeId) -> Found | None:
+        special, found = self._special(task), untaken(self._context, self._takers, task)
+        if found is None or is_settling(self._context, task):
+            return special
+        # The wait of a goal or a revert already names the worker that it needs.
+        is_said = found.code == "no_worker" or (found.code == "untaken" and not found.needs_person)
+        own = self._own(found.code, task, found.message, needs_person=found.needs_person)
+        return special if special and is_said else own
+
+    def _special(self, task: WorknodeId) -> Found | None:
         """Explain a ready task that only some workers take."""
         row, now_ms = self._context.node.tasks.row(task), self._context.node.now().wall_ms
         if row is None or original_of(self._replica, task) is None:

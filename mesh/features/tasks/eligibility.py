@@ -299,6 +299,9 @@ class Eligibility:
         if not (self.task_filter.respect_assignees if setting is None else setting):
             return None
         names = assignees(node.replica, task_id)
-        if not names or ownership_filter(self.context)(task_id):
+        if not names or self._is_callers(task_id):
             return None
         return Obstacle(WaitReason.ASSIGNED, f"is assigned to {', '.join(names)}")
+
+    def _is_callers(self, task_id: WorknodeId) -> bool:
+        return ownership_filter(self.context)(task_id)

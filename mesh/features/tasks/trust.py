@@ -52,9 +52,9 @@ class Trust:
     _passed: set[_Visit] = field(factory=set)
 
     @classmethod
-    def of(cls, context: Context, names: Sequence[str]) -> Trust:
+    def of(cls, context: Context, names: Sequence[str], owner: NodeKey | None = None) -> Trust:
         """Resolve the names. Raises NotFound, or Conflict if two members share one."""
-        members, authors = {context.node.node_key}, set()
+        members, authors = {owner or context.node.node_key}, set()
         for name in (name.strip() for value in names for name in value.split(",")):
             if name.startswith(_AUTHOR):
                 authors.add(name.removeprefix(_AUTHOR).lower())

@@ -24,6 +24,7 @@ from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
+from mesh.features.tasks import takers
 from mesh.features.tasks.claim_outcomes import claim_state, is_called_off, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
@@ -283,7 +284,8 @@ def held_claim(context: Context, *, besides: WorknodeId | None = None) -> Worker
     return None
 
 
-def _note_trust(context: Context, args: WorkerClaimArgs) -> None:
+def _note_filter(context: Context, args: WorkerClaimArgs) -> None:
+    takers.note_request(context, args)
     if args["trust"]:
         context.services.add(LocalTrust(tuple(args["trust"])))
 
@@ -291,7 +293,7 @@ def _note_trust(context: Context, args: WorkerClaimArgs) -> None:
 async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
-    _note_trust(context, args)
+    _note_filter(context, args)
     if (held := held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)
@@ -308,7 +310,7 @@ async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim 
     """Claim the best task, unless there is none, or peers would have to be awaited."""
     if is_catching_up(context.node):
         return None
-    _note_trust(context, args)
+    _note_filter(context, args)
     queue = context.services.get(WorkerQueue)
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
     try:

@@ -172,6 +172,16 @@ _SUMMARY: Final = Operation(
     may="read",
 )
 
+_WARNINGS: Final = Operation(
+    "warnings",
+    "mesh.features.reporting.warnings:warn",
+    (),
+    effect="read",
+    is_command=False,
+    help="Warn of tasks that no worker takes, and of failing services and alert channels.",
+    answer="a list of texts",
+)
+
 _CAUSES: Final = Operation(
     "causes",
     "mesh.features.reporting.handlers:list_causes",
@@ -227,4 +237,4 @@ _HEARTBEATS: Final = Operation(
     may="read",
 )
 
-WEB: Final = Family("query", "Work", (_BOARD, _SUMMARY, _CAUSES, _GRAPH, _HEARTBEATS))
+WEB: Final = Family("query", "Work", (_BOARD, _SUMMARY, _CAUSES, _WARNINGS, _GRAPH, _HEARTBEATS))

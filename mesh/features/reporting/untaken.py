@@ -1,0 +1,66 @@
+"""Why no running worker takes a ready task, and whether a person should hear of that."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.features.agents.assignment import assignees
+from mesh.features.landing.waits import LASTING_MS
+from mesh.features.tasks.eligibility import REPOSITORY
+from mesh.features.tasks.takers import Takers
+from mesh.operations.context import Context
+from mesh.replica.replica import Replica
+from mesh.worknode.gates import checked_task, lineage
+from mesh.worknode.obstacles import WaitReason
+from mesh.worknode.reading import read_fields
+from mesh.worknode.view import kind_of
+
+#: By code: the heading of the list, and the next step.
+UNTAKEN: Final = {
+    "assigned": (
+        "assigned, so agents leave it alone",
+        "for an agent to take it: mesh update {task} --remove-assignee NAME",
+    ),
+    "outside": ("outside the project of every running worker", "mesh move {task} --under PROJECT"),
+    "untaken": ("taken by no running worker", "change the task, or start a worker that takes it"),
+    "no_worker": ("waiting for a worker", "in a clone that is set up, run: mesh work"),
+}
+
+
+class Untaken(NamedTuple):
+    """A wait whose *code* is in `UNTAKEN`."""
+
+    code: str
+    message: str
+    needs_person: bool = False
+
+
+def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | None:
+    """Only tasks that were meant for a repository's agents need a person; people do the others."""
+    node, replica, store = context.node, context.node.replica, context.node.replica.store
+    if checked_task(store, task) or (refusals := takers.refusals(task)) is None:
+        return None
+    is_linked, first = _is_linked(replica, task), next(iter(refusals), None)
+    names, row = ", ".join(assignees(replica, task)), node.tasks.row(task)
+    if first is not None and first.reason is WaitReason.ASSIGNED:
+        return Untaken("assigned", f"it {first.why}")
+    if first is not None and first.reason is not WaitReason.ANCESTOR:
+        why = f"no running worker takes it: it {first.why}"
+        return Untaken("untaken", why, is_linked and not names)
+    if is_linked and row is not None:
+        why = "no worker is running for its project" + (names and f"; it is assigned to {names}")
+        is_lasting = node.now().wall_ms - row.since_ms > LASTING_MS
+        return Untaken("no_worker", why, is_lasting and not names)
+    if first is None or not context.can_see(first.on[0]):
+        return None
+    above = set(lineage(store, task)) - {store.root}
+    is_stray = all(kind_of(store, item) != "project" for item in above) and not names
+    why = f"no running worker takes it: it {first.why}"
+    return Untaken("outside", why, is_stray and _is_linked(replica, first.on[0]))
+
+
+def _is_linked(replica: Replica, item: WorknodeId) -> bool:
+    path = lineage(replica.store, item)
+    return any(read_fields(replica, above).register(NS_PLAIN, REPOSITORY) for above in path)

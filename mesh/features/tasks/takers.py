@@ -1,0 +1,176 @@
+"""
+The running workers of every machine, and whether any of them would take a ready task.
+
+A node learns its workers' filters from their requests, and copies them to its profile. Agents of
+which nothing is known, such as those of a released node, are assumed to take everything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property
+from typing import Any, Final, NamedTuple
+
+from attrs import evolve
+
+from capability.ids import NodeKey, WorknodeId
+from capability.permissions import CLAIM
+from crdt.classes import define, field
+from mesh.core.errors import MeshError
+from mesh.core.sessions import Process, process_in
+from mesh.core.workers import job_session
+from mesh.features.access.rights import has_permission
+from mesh.features.agents.assignment import assignees, names_of
+from mesh.features.agents.claim_views import Caller, is_unresponsive
+from mesh.features.agents.registry import profile_field, profile_writes
+from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.trust import Trust
+from mesh.node.node import Node
+from mesh.observe.processes import is_running
+from mesh.operations.context import Context
+from mesh.storage.worker_registry import registrations
+from mesh.worknode.fuzzy_match import searchable
+from mesh.worknode.names import ancestors_of, path_of
+from mesh.worknode.node_profile import has_left
+from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.text import Json
+
+_FIELD: Final = "_workers"
+_CRITERIA: Final = ("under", "skills", "respect_assignees", "repository", "repairs", "runs_agent")
+#: A machine with more workers, or longer filters, counts as unknown. So it fits in one field.
+_CHARACTERS_MAX: Final = 4_000
+#: A worker that ends sooner costs no log entries. A guess.
+PUBLISH_AFTER_MS: Final = 30_000
+#: The reasons that depend on the worker, and do not end by themselves.
+_LASTING: Final = frozenset(
+    {
+        WaitReason.NO_PERMISSION,
+        WaitReason.ROLE,
+        WaitReason.REPOSITORY,
+        WaitReason.ASSIGNED,
+        WaitReason.UNTRUSTED,
+    }
+)
+
+
+class _Request(NamedTuple):
+    session: str
+    task_filter: TaskFilter
+    since_ms: int
+
+
+@define
+class _Requests:
+    by_process: dict[Process, _Request] = field(factory=dict)
+
+
+def note_request(context: Context, args: Mapping[str, Any]) -> None:
+    """Remember a worker's filter. If it also reviews, that of its other jobs counts."""
+    known, process = context.services.get(_Requests).by_process, process_in(context.session)
+    if process is not None and (process not in known or known[process].task_filter.checks):
+        known[process] = _Request(context.session, TaskFilter.of(args), context.node.now().mono_ms)
+
+
+def _own(node: Node) -> list[_Request | None]:
+    """Return this machine's workers; None for one that has not asked since the node started."""
+    requests = node.services.get(_Requests)
+    known = requests.by_process = {p: it for p, it in requests.by_process.items() if is_running(p)}
+    listed = {worker.process for worker in registrations(node.home.path)}
+    unknown = [None for process in listed - known.keys() if is_running(process)]
+    return [*(it for it in known.values() if not it.task_filter.checks), *unknown]
+
+
+async def publish(node: Node) -> None:
+    """Tell the other members of this machine's workers, if they have changed."""
+    replica, own = node.replica, _own(node)
+    if not set(replica.entry_store.ledger.members()) - {node.node_key}:
+        return
+    before = profile_field(replica, node.node_key, _FIELD)
+    ages_ms = (node.now().mono_ms - it.since_ms for it in own if it)
+    if before or max(ages_ms, default=0) >= PUBLISH_AFTER_MS:
+        rows = [request and _row(node, request) for request in own]
+        value = [None] if len(str(rows)) > _CHARACTERS_MAX else rows or None
+        if value != before:
+            await node.submit(profile_writes(replica, _FIELD, value, node_name=node.name))
+
+
+def _row(node: Node, request: _Request) -> Json:
+    context = Context(node, is_running=True, session=request.session)
+    return {
+        **{name: getattr(request.task_filter, name) for name in _CRITERIA},
+        "trust": ",".join(request.task_filter.trust),
+        "names": "\n".join(sorted(names_of(context, Caller.of(context)))),
+    }
+
+
+class _Elsewhere(Eligibility):
+    """The rule as it applies to a worker of the machine *author*."""
+
+    def __init__(self, node: Node, author: NodeKey, row: Mapping[str, Json]) -> None:
+        trust = (str(row["trust"]),) if row.get("trust") else ()
+        context = Context(node, is_running=True, session=job_session(1, Process(0, "0"), ""))
+        super().__init__(context, evolve(TaskFilter.of(row), trust=trust))
+        self._names = set(str(row.get("names")).split("\n"))
+        self._grant_lasts = lambda _: True
+        self._may_claim = lambda task: has_permission(
+            node.replica, author, task, CLAIM, at_ms=node.now().wall_ms
+        )
+        if trust:
+            self._trust = Trust.of(context, trust, owner=author)
+
+    def _is_callers(self, task_id: WorknodeId) -> bool:
+        names = map(searchable, assignees(self.context.node.replica, task_id))
+        return not self._names.isdisjoint(names)
+
+
+class Takers:
+    """Asks each running worker's rule about ready tasks. It is meant for one call."""
+
+    def __init__(self, context: Context) -> None:
+        self._context, self._node = context, context.node
+
+    @cached_property
+    def _rules(self) -> list[Eligibility | None]:
+        # A worker's subtree or a member that it trusts may be unknown here.
+        with suppress(MeshError):
+            return [*self._own_rules(), *self._other_rules()]
+        return [None]
+
+    def _own_rules(self) -> Iterator[Eligibility | None]:
+        for it in _own(self._node):
+            yield it and Eligibility(Context(self._node, True, session=it.session), it.task_filter)
+
+    def _other_rules(self) -> Iterator[Eligibility | None]:
+        node, replica = self._node, self._node.replica
+        for author in sorted(set(replica.entry_store.ledger.members()) - {node.node_key}):
+            if is_unresponsive(self._context, author) or has_left(replica.store, author):
+                continue
+            rows, beat = profile_field(replica, author, _FIELD), node.beats.last_beat(author)
+            if isinstance(rows, list):
+                yield from (
+                    _Elsewhere(node, author, r) if isinstance(r, dict) else None for r in rows
+                )
+            elif beat is None or beat.idle or node.tasks.claims.sessions(author):
+                yield None
+
+    def refusals(self, task: WorknodeId) -> list[Obstacle] | None:
+        """Return why each worker leaves *task* alone, the nearest first; None if one takes it."""
+        found = []
+        for rule in self._rules:
+            if rule is None or (obstacle := self._refusal(rule, task)) is None:
+                return None
+            found.append(obstacle)
+        return sorted(found, key=lambda obstacle: obstacle.reason is WaitReason.ANCESTOR)
+
+    def _refusal(self, rule: Eligibility, task: WorknodeId) -> Obstacle | None:
+        replica, row = self._node.replica, self._node.tasks.row(task)
+        if rule.under is not None and rule.under not in ancestors_of(replica.store, task):
+            why = f"is outside {path_of(replica, rule.under)}"
+            return Obstacle(WaitReason.ANCESTOR, why, (rule.under,))
+        if row is not None and not rule.selects(task):
+            return Obstacle(WaitReason.ROLE, f"needs the skills {', '.join(sorted(row.skills))}")
+        obstacle = rule.obstacle(task)
+        if obstacle is not None and obstacle.reason is WaitReason.NO_PERMISSION:
+            return Obstacle(obstacle.reason, "is outside the workers' permission to claim")
+        return obstacle if obstacle and obstacle.reason in _LASTING else None

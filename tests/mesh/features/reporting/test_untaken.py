@@ -1,0 +1,115 @@
+"""Ready tasks that no running worker takes, and other warnings."""
+
+from __future__ import annotations
+
+import json
+import os
+from urllib.error import URLError
+
+import pytest
+
+from cli.daemon.worker_service import ServiceFiles
+from mesh.core.workers import job_session
+from mesh.features.monitoring import channels
+from mesh.features.reporting import setup_needed
+from mesh.features.tasks import takers
+from mesh.observe.processes import identity
+from mesh.storage.worker_registry import Registration
+from tests.mesh.features.members import mesh_of
+
+REPOSITORY = "a" * 40
+
+
+async def linked(anna):
+    project = await anna.new("Shop", kind="project")
+    await anna.do("link", node=project, repository=REPOSITORY)
+    return project
+
+
+async def wait_of(member, task):
+    wait = (await member.do("why", node=task))[0]["wait"]
+    return wait and (wait["code"], wait["needs_person"])
+
+
+async def test_every_machine_names_exactly_the_tasks_that_a_worker_leaves(tmp_path, monkeypatch):
+    monkeypatch.setattr(takers, "PUBLISH_AFTER_MS", 0)
+    async with mesh_of(tmp_path) as mesh:
+        anna, project = mesh.anna, await linked(mesh.anna)
+        ben, job = await mesh.join("ben"), job_session(1, identity(os.getpid()), "")
+        wanted = {"under": project, "repository": REPOSITORY, "respect_assignees": True}
+        wanted |= {"skills": "python", "trust": ["me"]}
+        await anna.do("worker_claim", job, **wanted)
+        await takers.publish(anna.node)
+        garden = await anna.new("Garden", kind="project")
+        expected = {
+            await anna.new("plain", under=project): None,
+            await anna.new("its own", under=project, assignee=["anna"]): None,
+            await anna.new("another's", under=project, assignee=["ben"]): ("assigned", False),
+            await anna.new("gpu", under=project, set=[["skills", "gpu"]]): ("untaken", True),
+            await ben.new("untrusted", under=project): ("untaken", True),
+            await anna.new("stray"): ("outside", True),
+            await anna.new("stray, assigned", assignee=["ben"]): ("outside", False),
+            await anna.new("for people", under=garden): ("outside", False),
+        }
+        await mesh.agree(anna, ben)
+        offered = {task["id"] for task in await anna.do("ready", job, **wanted)}
+        assert offered == {task for task, wait in expected.items() if wait is None}
+        for member in (anna, ben):
+            assert {task: await wait_of(member, task) for task in expected} == expected
+        causes = (await ben.do("report"))["causes"]
+        assert sum(cause["count"] for cause in causes if not cause["is_alert"]) == 6
+        assert len(await ben.do("warnings")) == 2
+
+
+async def test_only_a_linked_project_expects_a_worker_and_an_unknown_one_counts(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task, loose = await anna.new("cart", under=await linked(anna)), await anna.new("loose")
+        assert [await wait_of(anna, it) for it in (task, loose)] == [("no_worker", False), None]
+        Registration(anna.node.home.path, identity(os.getpid())).write()
+        assert await wait_of(anna, task) is None
+
+
+async def test_a_failing_service_and_channel_are_warnings_everywhere_until_they_end(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben, url = mesh.anna, await mesh.join("ben"), "https://chat.example/s3cret"
+        service = ServiceFiles(anna.node.home.path, "work-shop")
+
+        async def codes():
+            await setup_needed.publish(anna.node)
+            await mesh.agree(anna, ben)
+            return sorted(cause["code"] for cause in await ben.do("causes"))
+
+        service.note_failure("claude is not on PATH")
+        channels.note_outcome(anna.node, url, URLError(ValueError(url)))
+        channels.forget_others(anna.node, [url])
+        assert await codes() == ["channel_failing", "service_failing"]
+        results = {check["check"]: check["ok"] for check in await ben.do("health")}
+        assert results["landing"] and "services" not in results
+        warnings = await ben.do("warnings")
+        assert len(warnings) == 2 and "s3cret" not in str(warnings)
+        service.delete()
+        channels.forget_others(anna.node, [])
+        assert await codes() == []
+
+
+ALERT = {"mesh": "acme", "state": "raised", "severity": "high", "found": "é" * 3_000, "remedy": "r"}
+
+
+def test_ntfy_gets_text_that_it_shows_as_a_message():
+    """docs.ntfy.sh/publish: a body above 4,096 bytes, or not in UTF-8, becomes an attachment."""
+    _, body = channels.webhook_body("https://ntfy.sh/topic", ALERT)
+    assert len(body) <= 4_096 and body.decode().startswith("[acme]")
+
+
+@pytest.mark.parametrize(
+    ("host", "keys"),
+    [
+        ("chat.googleapis.com", {"text"}),
+        ("prod-1.westus.logic.azure.com", {"text", "found", "attachments"}),
+        ("hooks.example", {"text", "found"}),
+    ],
+)
+def test_each_chat_gets_the_keys_that_it_takes(host, keys):
+    _, body = channels.webhook_body(f"https://{host}/hook", ALERT)
+    assert json.loads(body).keys() & {"text", "found", "attachments"} == keys
