@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 from cli import interrupts
-from cli.client.repository import current_branch, explain_stale_link, linked_project
+from cli.client.repository import current_branch, explain_stale_link, linked_project, set_up_project
 from cli.output import renderer_of
 from cli.output.render import short
 from mesh.core.errors import MeshError, NotFound, Unavailable, Unknown, UsageError
@@ -114,9 +114,7 @@ def execute(
         return _follow(app, operation, args)
     if operation.acts or args.get("mine") or _names_caller(args):
         _identify(app, operation, args)
-    # The node places what a confined command creates: below its task, or among the follow-ups.
-    is_placed = "under" in args or (operation.name == "create" and "MESH_CONFINED" in os.environ)
-    if operation.name in _IN_PROJECT and not is_placed and (project := linked_project()):
+    if "under" not in args and (project := _default_place(operation.name, args)):
         args["under"] = project
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])
@@ -142,6 +140,14 @@ def execute(
     return 0
 
 
+def _default_place(name: str, args: dict[str, Any]) -> str | None:
+    if name == "batch" or (name == "trigger_add" and "create" in args):
+        return set_up_project()
+    # The node places what a confined command creates: below its task, or among the follow-ups.
+    is_placed = name == "create" and "MESH_CONFINED" in os.environ
+    return linked_project() if name in _IN_PROJECT and not is_placed else None
+
+
 def _note_claim(app: App, operation: Operation, args: dict[str, Any], data: Any) -> None:
     """Say that a new claim ends with a process, unless a coding agent's session is that one."""
     claimed = data.get("next") if operation.name == "done" else data
@@ -164,6 +170,10 @@ def _note_project(app: App, operation: Operation, args: dict[str, Any], data: An
             project.note_unlinked(app, data)
         else:
             project.warn_if_outside(app, data[0])
+    elif operation.name == "create" and data["fields"].get("breakdown") is True:
+        from cli.client import project  # noqa: PLC0415 - as above
+
+        project.note_approval(app, data)
 
 
 def _names_caller(args: Mapping[str, Any]) -> bool:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.client.repository import git_directory, linked_project
+from cli.client.repository import git_directory, is_set_up, linked_project
 from cli.output.render import one_line, short
 from mesh.core.errors import MeshError
 
@@ -21,6 +22,16 @@ def note_unlinked(app: App, created: Any) -> None:
             "this clone is not linked to a project, so a worker in any repository may take the "
             f"task; {LINK_REMEDY}"
         )
+
+
+def note_approval(app: App, goal: Any) -> None:
+    """In a clone that is set up, say if a new goal will stop for a person."""
+    with suppress(MeshError):
+        if is_set_up() and app.call("breakdown_approval", {"on": goal["id"]})["required"]:
+            app.note(
+                f"its plan will wait for your approval (mesh review {short(goal)}); to let goals "
+                "run without you: mesh setup --unattended"
+            )
 
 
 def project_without(app: App, item: str) -> dict[str, Any] | None:

@@ -67,9 +67,15 @@ def linked_project() -> str | None:
 
 def is_set_up() -> bool:
     """Whether `mesh setup` has prepared the current clone."""
-    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - for imports only
+    from mesh.worker.git.project_values import STATE_FILE  # noqa: PLC0415 - rarely needed
 
     return bool(_shared_line(STATE_FILE))
+
+
+def set_up_project() -> str | None:
+    """Return where new tasks go in a clone that is set up. In a sandbox, the node decides."""
+    project = None if "MESH_CONFINED" in os.environ else linked_project()
+    return project if project and is_set_up() else None
 
 
 def explain_stale_link(error: MeshError) -> MeshError:

@@ -9,10 +9,11 @@ from __future__ import annotations
 import json
 import os
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cli.client.repository import current_branch
+from cli.client.repository import current_branch, set_up_project
 from cli.client.session import find_session
 from cli.client.session_records import session_in
 from mesh.api.socket import client
@@ -35,7 +36,7 @@ def run(app: App, _: Operation, __: dict[str, Any]) -> int:
         current = _codex_session(message) or session_in(app.home.path, process)
         caller = {"session": app.session or current or initial, "process": process}
         location = {"branch": current_branch(), "folder": _folder()}
-        return _call_node(app, {**caller, **location, "message": message})
+        return _call_node(app, {**caller, **location, "message": _in_project(message)})
 
     for line in sys.stdin.buffer:
         if text := line.decode(errors="replace").strip():
@@ -43,6 +44,17 @@ def run(app: App, _: Operation, __: dict[str, Any]) -> int:
             if reply := list(filter(None, map(answer, batch))) if batch else answer(text):
                 app.raw(json.dumps(reply, ensure_ascii=False) + "\n")
     return 0
+
+
+def _in_project(message: str) -> str:
+    """Have the tool `create` default to the clone's project, whose workers take no other tasks."""
+    with suppress(ValueError, RecursionError, LookupError, TypeError, AttributeError):
+        request = json.loads(message)
+        tool, arguments = request["params"]["name"], request["params"]["arguments"]
+        if tool == "create" and not arguments.get("under") and (project := set_up_project()):
+            arguments["under"] = project
+            return json.dumps(request, ensure_ascii=False)
+    return message
 
 
 def _batch(text: str) -> list[str]:

@@ -46,12 +46,26 @@ class _Agent(click.Choice):  # type: ignore[type-arg]
     "are its command. Default: one that is installed.",
 )
 @click.option(
+    "--unattended",
+    is_flag=True,
+    help="Start plans and requests for files without your approval, within a hard budget.",
+)
+@click.option(
+    "--budget",
+    metavar="USD",
+    help="With --unattended, stop the agents at this cost a day. Default: as before, or 50.",
+)
+@click.option(
     "--check",
     is_flag=True,
     help="With AGENT, only check its settings; exit with 1 if they are incomplete.",
 )
 @click.option("--mcp", is_flag=True, help="With AGENT, also register the MCP server, `mesh mcp`.")
-@click.option("--remove", is_flag=True, help="With AGENT, remove the settings that were added.")
+@click.option(
+    "--remove",
+    is_flag=True,
+    help="Undo this clone's set-up, and keep all work. With AGENT, remove only its hooks.",
+)
 def setup(
     app: App,
     *,
@@ -59,6 +73,8 @@ def setup(
     words: tuple[str, ...],
     yes: bool,
     runs: str | None,
+    unattended: bool,
+    budget: str | None,
     **hooks: bool,
 ) -> int:
     """
@@ -75,21 +91,40 @@ def setup(
     that it claimed. Claude Code and Codex may also run the everyday subcommands outside their
     sandboxes, but none that start programs. Other settings are kept.
     """
+    if budget is not None and not unattended:
+        raise UsageError(
+            "--budget needs --unattended",
+            hint="add it; or, to keep approvals: mesh budget set PROJECT --cost USD --hard",
+        )
     if agent is not None and runs is None:
+        if unattended:
+            raise UsageError(
+                f"`mesh setup {agent}` only adds hooks, so it takes no --unattended",
+                hint=f"use: mesh setup --unattended --agent {agent}",
+            )
         if words:
             raise UsageError(
                 f"`mesh setup {agent}` takes no further argument, but got {words[0]!r:.80}",
                 hint=f"to pass it to the worker's agent: mesh setup --agent {agent} -- ARGUMENTS",
             )
         return _connect(app, agent, **hooks)
-    for name in filter(hooks.__getitem__, hooks):
+    for name in filter(hooks.__getitem__, ("check", "mcp")):
         raise UsageError(
             f"--{name} is for an agent's hooks, so it needs AGENT",
             hint=f"use: mesh setup {'|'.join(TOOLS)} --{name}",
         )
-    from cli.commands.clone_setup.run import set_up  # noqa: PLC0415 - loads the worker
+    if hooks["remove"]:
+        if unattended or runs is not None:
+            raise UsageError("--remove sets nothing up", hint="use it alone: mesh setup --remove")
+        from cli.commands.clone_setup.removal import remove  # noqa: PLC0415 - loads the worker
 
-    return set_up(app, runs, words if agent is None else (agent, *words), is_confirmed=yes)
+        return remove(app)
+    from cli.commands.clone_setup.run import set_up  # noqa: PLC0415 - as above
+    from cli.commands.clone_setup.unattended import Unattended, parse_usd  # noqa: PLC0415
+
+    wish = Unattended(None if budget is None else parse_usd(budget)) if unattended else None
+    words = words if agent is None else (agent, *words)
+    return set_up(app, runs, words, is_confirmed=yes, wish=wish)
 
 
 def _connect(app: App, agent: str, *, check: bool, mcp: bool, remove: bool) -> int:

@@ -93,6 +93,14 @@ def user_of(process: Process) -> int | None:
         return int(columns[0]) if columns else None
 
 
+def folder_of(process: Process) -> str | None:
+    """Return a process's working directory; None if it cannot be read."""
+    with suppress(Exception):  # Those of psutil, which may not be installed.
+        pid = process.pid
+        return os.path.realpath(f"/proc/{pid}/cwd" if _has_proc() else _psutil().Process(pid).cwd())
+    return None
+
+
 def reads_terminal(process: Process) -> bool:
     """Whether a process's standard input is its controlling terminal."""
     if not _has_proc():

@@ -43,6 +43,7 @@ class Start:
     lands: bool = True
     forge: bool = False
     needs_approval: bool = True
+    is_unattended: bool = False
 
 
 _REVIEW, _HUMAN = {"review": "Read it"}, {"human": True}
@@ -60,6 +61,7 @@ STARTS = {
     "no-target": Start(gate=_HUMAN, lands=False),
     "goal": Start(goal={"judge": True}),
     "unattended-goal": Start(goal={}, needs_approval=False),
+    "unattended-project": Start(goal={"judge": True}, needs_approval=False, is_unattended=True),
     "proposed-goal": Start("plan", goal={}),
     "built-goal": Start("plan approve work work", goal={"judge": True}),
 }
@@ -94,7 +96,10 @@ class World:
         self.task = (await first.call("create", title="Task", key="task", **options))["id"]
         if start.gate:
             await first.call("gate_add", name="gate", on=self.task, **start.gate)
-        if not start.needs_approval:
+        if start.is_unattended:
+            await first.call("budget_set", node="/", runs=1_000, hard=True)
+            await first.call("project_mode", unattended=True)
+        elif not start.needs_approval:
             await first.call("breakdown_approval", setting="off")
         for what in start.before.split():
             await self.take("a", what)

@@ -14,6 +14,7 @@ from attrs import define, evolve, field
 from cli.app import App
 from cli.client.repository import linked_project
 from cli.commands.clone_setup.project import Project, find_project
+from cli.commands.clone_setup.unattended import Unattended
 from cli.commands.init import host_name
 from cli.worker.agent_options import program_of, with_absolute_script
 from mesh.core.errors import UsageError
@@ -58,6 +59,7 @@ class Plan:
     is_own_file: bool = False
     agent: tuple[str, ...] = ()
     local: dict[str, str] = field(factory=dict)
+    unattended: Unattended | None = None
     found: list[str] = field(factory=list)
 
     @property
@@ -82,10 +84,15 @@ class Plan:
             yield f"{verb} the project {title}, with a review gate and judged goals"
         if not self.project.is_linked or self.project.id != linked_project():
             yield f"link this clone to the project {title}"
+        if self.unattended:
+            yield str(self.unattended)
         for name, value in self.local.items():
             yield f"set {SETTINGS[name].git_key} to {value} in this clone's git config"
         if self.agent:
             yield f"have `mesh work` run the agent {shlex.join(self.agent)} (git config mesh.agent)"
+        yield from self._file_step()
+
+    def _file_step(self) -> Iterator[str]:
         text = indent(render(self.values), "    ").rstrip()
         if self.writes_file:
             yield f"write {PATH}, without committing it, and run its commands:\n\n{text}\n"

@@ -6,18 +6,21 @@ import os
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 from cli import interrupts
 from cli.app import App, printable
+from cli.commands.clone_setup import unattended
 from cli.commands.clone_setup.plan import Plan, make_plan
 from cli.commands.clone_setup.project import link_project
 from cli.commands.clone_setup.trial import Trial, run_trial
+from cli.commands.clone_setup.unattended import Unattended
 from cli.commands.init import host_name
-from cli.commands.up_down import options_of
+from cli.commands.up_down import start_node
 from cli.output import diagnostics
-from mesh.core.errors import Denied, LocalError, UsageError
+from mesh.core.errors import Denied, LocalError, MeshError, UsageError
 from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH, Values, render
@@ -29,15 +32,31 @@ from mesh.worker.setup import by_products
 _HOSTS: Final = "sandbox.hosts"
 
 
-def set_up(app: App, agent: str | None, words: Sequence[str], *, is_confirmed: bool) -> int:
-    """Set the current clone up, and return the exit code. Every step can be repeated."""
+def own_clone() -> Repository:
+    """Return the current clone. Raises Denied in a task."""
     repository = Repository.open(Path.cwd())
     if {INSIDE, "MESH_TASK_ID"} & os.environ.keys() or repository.top.parent.name == WORKTREES:
         raise Denied(
-            "a task cannot accept settings for its worker",
+            "a task cannot change the set-up of its worker",
             hint="run `mesh setup` yourself, in your own checkout",
         )
-    plan = make_plan(app, repository, agent, words)
+    return repository
+
+
+def set_up(
+    app: App,
+    agent: str | None,
+    words: Sequence[str],
+    *,
+    is_confirmed: bool,
+    wish: Unattended | None = None,
+) -> int:
+    """Set the current clone up, and return the exit code. Every step can be repeated."""
+    plan = make_plan(app, own_clone(), agent, words)
+    if wish and plan.has_mesh:
+        plan.unattended = unattended.missing(app, plan.project.id, wish)
+    elif wish:
+        plan.unattended = Unattended(wish.usd or unattended.DEFAULT_USD)
     if is_confirmed:
         plan.values = _without_private_grants(app, plan)
     steps = list(plan.steps())
@@ -49,12 +68,18 @@ def set_up(app: App, agent: str | None, words: Sequence[str], *, is_confirmed: b
             raise UsageError("there is no terminal at which to ask", hint="to agree, add --yes")
         if not (is_confirmed or _ask("continue?")):
             raise LocalError("nothing was changed", hint=f"to choose other values, write {PATH}")
+    is_open = plan.project.is_new and not (wish or is_confirmed)
+    if is_open and (not plan.has_mesh or unattended.may_offer(app, plan.project.id)):
+        plan.unattended = unattended.ask(app)
     data = _apply(app, plan)
     findings = _try(app, plan, is_confirmed=is_confirmed).findings
     code = int(not all(finding.ok for finding in findings))
     data |= {"changed": bool(steps), "settings": dict(plan.values)}
     data["trial"] = diagnostics.as_data(findings)
-    app.done(data, f"{diagnostics.as_text(findings)}\n\n{_ending(plan, code)}", code=code)
+    with suppress(MeshError):  # An older node has none.
+        app.call("warnings")
+    data["unattended"], waits = unattended.describe(app, plan.project.id)
+    app.done(data, f"{diagnostics.as_text(findings)}\n\n{_ending(plan, code, waits)}", code=code)
     return code
 
 
@@ -91,12 +116,10 @@ def _apply(app: App, plan: Plan) -> dict[str, Any]:
                 "down, it is not shown again: with it, another member can take over (mesh recover)"
             )
     if not plan.is_running:
-        from cli.daemon import spawn  # noqa: PLC0415 - beside its use
-
-        flags: dict[str, Any] = dict.fromkeys(("listen", "peers", "advertise", "relays"), ())
-        options = options_of(app, **flags, mdns=None, reset=False, beat=None, region=None)
-        app.note(f"✓ the node is up at {', '.join(spawn.start(options, app.progress)['listen'])}")
+        app.note(f"✓ the node is up at {', '.join(start_node(app)['listen'])}")
     plan.project = link_project(app, repository, plan.project)
+    if plan.unattended:
+        unattended.apply(app, plan.project.id, plan.unattended)
     if plan.writes_file:
         _write(plan)
     for name, value in plan.local.items():
@@ -161,10 +184,11 @@ def _allow(app: App, plan: Plan, hosts: Sequence[str]) -> None:
     app.note(f"✓ allowed in this clone; for all machines, add it to hosts in {PATH}")
 
 
-def _ending(plan: Plan, code: int) -> str:
+def _ending(plan: Plan, code: int, waits: Sequence[str]) -> str:
     if code:
         return "the settings are saved, but the trial run failed; after the remedy: mesh setup"
     lines = [f"✓ {plan.repository.top} is set up, with the project {plan.project.title}"]
+    lines += [f"  {line}" for line in waits]
     if plan.is_own_file:
         lines.append(f"  commit and push {PATH}, so that every machine uses it")
     return "\n".join([*lines, "  next: mesh create 'A first task', then mesh work"])

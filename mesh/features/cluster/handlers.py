@@ -24,6 +24,7 @@ from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
 from mesh.features.monitoring.peer_down import resolve_writes
+from mesh.features.tasks.unattended import warn_of_lesser_role
 from mesh.node.invitations import issue_ticket, member_addresses
 from mesh.operations.args import DownArgs, ForgetArgs, InviteArgs, PeersArgs, StatusArgs, SyncArgs
 from mesh.operations.context import Context
@@ -269,6 +270,7 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         await issue_ticket(node, terms, addresses, is_reusable=is_reusable)
         for _ in range(args["uses"])
     ]
+    warn_of_lesser_role(context, role, under)
     result: InviteResult = {
         "ticket": tickets[0],
         "tickets": tickets,

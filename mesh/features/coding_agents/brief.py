@@ -19,6 +19,7 @@ from mesh.features.memory.index import knowledge_index
 from mesh.features.policy.authorship import gate_texts
 from mesh.features.policy.gates import NamedGate, gates_of
 from mesh.features.policy.plans import plan_at, plans_over
+from mesh.features.tasks.approvals import is_unattended
 from mesh.features.tasks.breakdown import Planning, planning_of
 from mesh.features.tasks.file_requests import HOW_TO_ASK
 from mesh.features.tasks.results import BODY
@@ -92,6 +93,7 @@ class Brief(TaskHistory):
     file_rules: list[str]
     delivered: str | None
     planning: Planning | None
+    is_unattended: bool
     work_log: list[LogEntry]
     goal: GoalContext | None
     gates: list[NamedGate]
@@ -129,6 +131,7 @@ async def brief(context: Context, args: BriefArgs) -> Brief:
         "file_rules": list(_file_rules(context, task_id)),
         "delivered": _delivered(replica, task_id),
         "planning": planning_of(context, task_id),
+        "is_unattended": is_unattended(replica, task_id),
         "work_log": entries,
         "goal": goal,
         "attachments": attachments_of(context, task_id, trusts),

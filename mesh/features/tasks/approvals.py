@@ -10,6 +10,7 @@ from capability.permissions import PLAN, WRITE
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.policy.spending import budget_of
 from mesh.operations.args import BreakdownApprovalArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
@@ -24,7 +25,11 @@ FILES: Final = "_proposed_files"
 #: The pause of a proposed subtask. That of `mesh pause` has further keys.
 PROPOSAL_PAUSE: Final = {"by_status": False}
 #: A PLAN register of any item: whether breakdowns below it need a person's approval.
-_NEEDS_APPROVAL: Final = "_breakdown_approval"
+SETTING: Final = "_breakdown_approval"
+#: A third value of it. Released nodes pass over it, and so approve nothing that they cannot stop.
+UNATTENDED: Final = "unattended"
+#: The title of the plan that an approval makes of a subtask's files.
+PLAN_TITLE: Final = "Files of this subtask"
 
 
 class ApprovalSetting(WorknodeRef):
@@ -64,11 +69,29 @@ async def set_approval(context: Context, args: BreakdownApprovalArgs) -> Approva
     item = context.subtree(args["on"])
     if args["setting"] is not None:
         require_planner(context, item, "change whether breakdowns need approval")
-        await context.submit([SetRegister(item, NS_PLAN, _NEEDS_APPROVAL, args["setting"] == "on")])
+        await context.submit([SetRegister(item, NS_PLAN, SETTING, args["setting"] == "on")])
     return {**reference(replica, item), "required": needs_approval(replica, item)}
 
 
 def needs_approval(replica: Replica, item: WorknodeId) -> bool:
-    path = lineage(replica.store, item)
-    settings = (read_fields(replica, above).register(NS_PLAN, _NEEDS_APPROVAL) for above in path)
-    return next((setting for setting in settings if isinstance(setting, bool)), True)
+    return _setting(replica, item) is True
+
+
+def is_unattended(replica: Replica, item: WorknodeId) -> bool:
+    return _setting(replica, item) == UNATTENDED
+
+
+def _setting(replica: Replica, item: WorknodeId) -> bool | str:
+    """Return the nearest setting. Without its hard budget, a project needs approvals again."""
+    for above in lineage(replica.store, item):
+        setting = read_fields(replica, above).register(NS_PLAN, SETTING)
+        if setting == UNATTENDED:
+            return UNATTENDED if has_hard_budget(replica, above) else True
+        if isinstance(setting, bool):
+            return setting
+    return True
+
+
+def has_hard_budget(replica: Replica, item: WorknodeId) -> bool:
+    budget = budget_of(replica.store, item)
+    return budget is not None and budget.is_hard

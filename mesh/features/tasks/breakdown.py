@@ -23,6 +23,7 @@ from mesh.features.policy.plans import plan_at, plan_writes
 from mesh.features.tasks import follow_ups, judgement
 from mesh.features.tasks.approvals import (
     FILES,
+    PLAN_TITLE,
     PROPOSAL_PAUSE,
     is_unapproved,
     may_decide,
@@ -249,7 +250,7 @@ def _decision_writes(
         if rejection is None and task in subtasks:
             if files and plan_at(replica, task, is_any=True) is None:
                 rules = {"phases": [{"name": _PHASE, "files": files}]}
-                yield from plan_writes(context, task, "Files of this subtask", rules, _PHASE)
+                yield from plan_writes(context, task, PLAN_TITLE, rules, _PHASE)
             own = [gate.name for gate in gates_at(replica.store, task)]
             yield from copied_gates(gates, task, taken=own)
             yield SetRegister(task, NS_PLAIN, PAUSE, None)

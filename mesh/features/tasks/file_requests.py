@@ -20,6 +20,8 @@ from mesh.features.policy.file_scopes import PATTERNS_MAX, parse_patterns
 from mesh.features.policy.plans import first_violation, plan_at, plans_over
 from mesh.features.tasks.answers import is_waiting, record_answer
 from mesh.features.tasks.approvals import (
+    PLAN_TITLE,
+    is_unattended,
     may_decide,
     needs_approval,
     proposed_files,
@@ -29,13 +31,17 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import QUESTION
-from mesh.worknode.names import short_id
+from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import from_json, to_json
 
 #: Requests of one task that are granted without a person, where approval is off.
 ROUTINE_MAX: Final = 2
+#: The same in an unattended project, where those that go back to the agent count too.
+UNATTENDED_MAX: Final = 10
+#: A wildcard, a folder, or words without a dot or a slash.
+_UNNAMED: Final = re.compile(r"[*?]|/$|^[^./]* [^./]*$")
 HOW_TO_ASK: Final = (
     "If you need a file that is not listed, leave it unchanged and ask: end with `QUESTION:`, the "
     "reason, and a last line `FILES: PATH, PATH`. Your work is kept, and no attempt is used"
@@ -74,18 +80,31 @@ def _obstacle(replica: Replica, task: WorknodeId, files: list[str]) -> str | Non
 
 
 def is_routine(context: Context, task: WorknodeId) -> bool:
-    """Return whether a task waits for files that a node with PLAN grants without a person."""
+    """Return whether a task waits for files that a node with PLAN decides on without a person."""
     replica, files = context.node.replica, requested(context, task)
     if not files or proposed_files(replica, task) is None or needs_approval(replica, task):
         return False
     questions = questions_of(context, task)
+    if sum(one["answer"] is None for one in questions) != 1:
+        return False
+    requests = sum(bool(files_in(one["text"])) for one in questions)
+    if is_unattended(replica, task):
+        plan = plan_at(replica, task)
+        is_planners = plan is not None and title_of(replica, plan.id) == PLAN_TITLE
+        is_decided = bool(_unnamed(context, task)) or _obstacle(replica, task, files) is None
+        return requests <= UNATTENDED_MAX and is_planners and is_decided
     return (
-        sum(bool(files_in(one["text"])) for one in questions) <= ROUTINE_MAX
-        and sum(one["answer"] is None for one in questions) == 1
+        requests <= ROUTINE_MAX
         # With a wildcard an agent could lift its plan, and words are probably not a path.
         and not any(set(path) & set("*? ") for path in files)
         and _obstacle(replica, task, files) is None
     )
+
+
+def _unnamed(context: Context, task: WorknodeId) -> list[str]:
+    """Return the parts of a request for which it goes back to its unattended agent."""
+    files = requested(context, task) if is_unattended(context.node.replica, task) else ()
+    return list(filter(_UNNAMED.search, files))
 
 
 async def decide(context: Context, task: WorknodeId, rejection: str | None) -> None:
@@ -120,9 +139,15 @@ async def _grant(context: Context, task: WorknodeId) -> None:
 
 
 async def settle(node: Node) -> None:
-    """Grant the requests that need no person, if this node may."""
+    """Answer the requests that need no person, if this node may."""
     context = Context(node, is_running=True)
     for task in node.tasks.parked(Stage.NEEDS_ANSWER):
         if is_routine(context, task) and may_decide(context, task):
             with suppress(Denied):
-                await _grant(context, task)
+                if patterns := ", ".join(_unnamed(context, task)):
+                    answer = (
+                        f"Nothing is granted for {patterns:.300}. Ask for each file by its path."
+                    )
+                    await record_answer(context, task, answer)
+                else:
+                    await _grant(context, task)

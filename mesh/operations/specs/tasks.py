@@ -462,6 +462,20 @@ BREAKDOWNS: Final = Family(
             errors=(MISSING, DENIED),
         ),
         Operation(
+            "project_mode",
+            "mesh.features.tasks.unattended:mode",
+            (
+                Argument("node", value="ITEM", help="The project. Default: the root."),
+                Argument("unattended", "flag", default=False, help="Let it work unattended."),
+            ),
+            effect="write",
+            is_command=False,
+            help="Show whether a project works unattended, or turn that on.",
+            answer="`is_unattended, needs_approval, may_change, left_to_others`",
+            needs="PLAN and WRITE to turn it on",
+            errors=(MISSING, DENIED),
+        ),
+        Operation(
             "breakdown_judge",
             "mesh.features.tasks.judgement:set_judge",
             (

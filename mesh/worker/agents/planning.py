@@ -12,7 +12,7 @@ from attrs import frozen
 
 from mesh.observe.prose import masked_json
 from mesh.worker.agents.jobs import WORK_WORDS, Incomplete, given_up
-from mesh.worker.agents.prompt import fenced, render, section
+from mesh.worker.agents.prompt import choosing, fenced, render, section
 from mesh.worker.agents.verdict import CODE_BLOCK, find_verdict
 from mesh.worker.protocols import Outcome, Report
 from mesh.worker.shell import mask
@@ -98,7 +98,9 @@ def planning_prompt(task: Mapping[str, Any], brief: Mapping[str, Any], notes: st
         brief,
         notes,
         rejected=rejected_section(planning),
-        finish=section("How to finish", [_OPENING + breakdown_format(planning) + _CLOSING]),
+        finish=section(
+            "How to finish", [*choosing(brief), _OPENING + breakdown_format(planning) + _CLOSING]
+        ),
     )
 
 

@@ -68,6 +68,16 @@ and the next attempt receives the answer.
 
 You may instead run `mesh done {id} --result TEXT`, `mesh fail {id} --reason TEXT` or \
 `mesh ask {id} TEXT`, or use the mesh's `finish` tool. Do not claim other tasks."""
+_CHOOSE: Final = """\
+Nobody will answer a question for hours. Where a choice is easy to undo, make it yourself, and \
+state each assumption in your final summary, on a line of its own that starts with `Assumed:`. Ask \
+only about what is hard to undo, or for files.
+"""
+
+
+def choosing(brief: Mapping[str, Any]) -> list[str]:
+    """Return what the agents of an unattended project are told about open choices."""
+    return [_CHOOSE] if brief.get("is_unattended") else []
 
 
 def load_template(named: Path | None, folder: Path) -> Template:
@@ -124,7 +134,7 @@ def render(
     fixed = {
         "id": task["short"],
         "workspace": section("Your folder", notes),
-        "finish": section("How to finish", [_FINISH.format(id=task["short"])]),
+        "finish": section("How to finish", [*choosing(brief), _FINISH.format(id=task["short"])]),
         **more,
     }
 

@@ -10,6 +10,8 @@ import sys
 
 import pytest
 
+from mesh.observe.processes import identity
+from mesh.storage.worker_registry import Registration
 from mesh.worker.git.repository import Repository
 from mesh.worker.project.acceptance import Accepted
 from mesh.worker.project.file import PATH, parse
@@ -285,3 +287,70 @@ def test_a_sandbox_that_cannot_start_runs_nothing(running, shop, tmp_path):
     code, data = set_up(running, shop)
     assert (code, list(failures(data["trial"]))) == (1, ["sandbox"])
     assert not (tmp_path / "ran").exists()
+
+
+def budget_of(machine):
+    (budget,) = machine.ok("budget", "show")
+    return budget.get("hard"), budget["period_s"], budget["limits"]
+
+
+@pytest.mark.full
+def test_a_person_is_asked_once_whether_to_work_unattended(running, shop):
+    asked = at_terminal(running, shop, ["y", "", "nan", "$7.50"], *CUSTOM)
+    assert asked.returncode == 0, asked
+    assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": None, "cost_usd": 7.5})
+    assert not running.run("create", "Goal", "--breakdown", cwd=shop).stderr
+    again = json.loads(at_terminal(running, shop, [], "--json").stdout)["data"]
+    assert (again["changed"], again["unattended"]) == (False, True)
+
+
+@pytest.mark.full
+def test_a_script_keeps_approvals_until_it_asks_and_then_keeps_the_limits(running, shop):
+    assert (set_up(running, shop)[1]["unattended"], running.ok("budget", "show")) == (False, [])
+    assert "--unattended" in running.run("create", "Goal", "--breakdown", cwd=shop).stderr
+    running.ok("budget", "set", "/shop", "--cost", "5", "--tokens", "9", "--per", "week")
+    assert set_up(running, shop, "--unattended")[1]["unattended"]
+    assert budget_of(running) == (True, 604_800, {"runs": 200, "tokens": 9, "cost_usd": 5})
+    assert set_up(running, shop, "--unattended", "--budget", "8")[1]["changed"]
+    assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": 9, "cost_usd": 8})
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["--budget 5", "--unattended --budget 0", "claude --unattended", "--remove --unattended"],
+)
+def test_a_wrong_wish_to_work_unattended_changes_nothing(machine, shop, words):
+    first = machine("first")
+    assert (set_up(first, shop, *words.split())[0], first.home.exists()) == (2, False)
+
+
+@pytest.mark.full
+def test_every_way_to_create_tasks_puts_them_into_the_project(running, shop):
+    project = set_up(running, shop)[1]["project"]
+    running.ok("batch", '[{"title": "batch"}]', cwd=shop)
+    running.ok(
+        "trigger", "add", "cron", "0 3 1 1 *", "--create", "x", "--name", "trigger", cwd=shop
+    )
+    params = {"name": "create", "arguments": {"title": "tool"}}
+    call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": params}
+    running.run("mcp", stdin=f"{json.dumps(call)}\n", cwd=shop)
+    for title in ("batch", "trigger", "tool"):
+        assert running.ok("show", f"/shop/{title}")["parent"] == project
+
+
+@pytest.mark.full
+def test_removal_undoes_the_set_up_and_keeps_all_work(running, shop):
+    before, project = sh(shop, "git config --local --list"), set_up(running, shop)[1]["project"]
+    task = running.ok("create", "good", cwd=shop)["id"]
+    sh(
+        shop,
+        "git worktree add -qb mesh/abcdefgh-x .worktrees/abcdefgh; touch .worktrees/abcdefgh/a",
+    )
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=shop) as worker:
+        Registration(running.home, identity(worker.pid)).write()
+        assert running.run("setup", "--remove", cwd=shop).returncode == 5
+    assert [running.ok("setup", "--remove", cwd=shop)["changed"] for _ in "12"] == [True, False]
+    assert sh(shop, "git config --local --list") == before
+    assert running.run("link", cwd=shop).returncode == 5
+    assert (shop / ".worktrees/abcdefgh/a").exists() and (shop / PATH).exists()
+    assert set_up(running, shop)[1]["project"] == project == running.ok("show", task)["parent"]

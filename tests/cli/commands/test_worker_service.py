@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from cli.daemon.service_files import service_of
+from cli.daemon.worker_service import Definition, ServiceFiles, Supervisor
 from cli.output import diagnostics
 from tests.cli.machine import LOOPBACK_ONLY, ROOT, Machine
 from tests.mesh.worker.git.projects import clone, landed_titles, make_origin, sh
@@ -186,3 +188,42 @@ def test_a_stopped_node_gets_its_service_with_the_bare_worker(
     running.ok("service", "install", cwd=shop, **manager)
     assert running.ok("service", "status", **manager)["active"]
     wait_until(lambda: landed_titles(origin) == ["first"])
+
+
+@needs_systemd
+@pytest.mark.full
+@pytest.mark.timeout(300)
+def test_a_running_node_is_handed_over_and_removal_takes_only_the_worker(
+    running: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    shop, before, link = set_up(make_origin(tmp_path)), running.pid, tmp_path / "fnm_multishells"
+    link.symlink_to(tmp_path / "node-22")
+    running.ok("service", "install", cwd=shop, **{**manager, "PATH": f"{link}:{manager['PATH']}"})
+    assert running.ok("status")["running"] and running.pid != before
+    stored = ServiceFiles(running.home, "work-shop").load().environment["PATH"]
+    assert stored.startswith(f"{tmp_path / 'node-22'}:")
+    running.ok("setup", "--remove", cwd=shop, **manager)
+    status = running.ok("service", "status", **manager)
+    assert (status["active"], status["workers"]) == (True, [])
+
+
+@needs_systemd
+@pytest.mark.full
+def test_the_node_comes_back_if_its_service_is_refused(
+    running: Machine, manager: dict[str, str], tmp_path: Path
+) -> None:
+    script(tmp_path / "manager/systemctl", 'test "$2" = daemon-reload')
+    run = running.run("service", "install", cwd=set_up(make_origin(tmp_path)), **manager)
+    assert (run.returncode, running.ok("status")["running"]) == (1, True)
+
+
+@pytest.mark.full
+def test_a_service_that_cannot_start_is_a_warning(running: Machine, tmp_path: Path, monkeypatch):
+    monkeypatch.setattr("cli.daemon.worker_service.FAILED_PAUSE_S", 0)
+    files = ServiceFiles(running.home, "work-shop")
+    files.save(Definition(str(tmp_path / "moved"), ["work"], {}))
+    Supervisor(files, ["true"], threading.Event()).run()
+    assert [cause["code"] for cause in running.ok("report")["causes"]] == ["service_failing"]
+    for command in ("health", "doctor"):
+        run = running.run(command, cwd=tmp_path)
+        assert (run.returncode, "work-shop" in run.stderr) == (0, True), run

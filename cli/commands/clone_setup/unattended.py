@@ -1,0 +1,152 @@
+"""The part of `mesh setup` that lets a project work without a person, within a hard budget."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Final
+
+from attrs import frozen
+
+from cli.app import App
+from mesh.core.durations import span
+from mesh.core.errors import Denied, MeshError, NotFound, Precondition, UsageError
+
+DEFAULT_USD: Final = 50.0
+_USD_MIN: Final = 0.01
+_USD_MAX: Final = 1_000_000
+#: The limit on runs is for agents that report no usage, so it should rarely stop another. Guesses.
+_RUNS_PER_USD: Final = 4
+_RUNS_MIN: Final = 200
+_DAY_S: Final = 86_400
+_QUESTION: Final = (
+    "work unattended? Plans and requests for files then start without your approval, within a "
+    "daily limit [Y/n]"
+)
+
+
+@frozen
+class Unattended:
+    """The wish to work unattended. Without *usd*, an existing limit stays."""
+
+    usd: float | None = None
+
+    def __str__(self) -> str:
+        limit = "its budget" if self.usd is None else f"{_dollars(self.usd)} a day"
+        return f"let the project work unattended, and stop its agents at {limit}"
+
+
+def parse_usd(text: str) -> float:
+    """Read an amount such as `20` or `$7.50`. Raises UsageError."""
+    with suppress(ValueError):
+        if _USD_MIN <= (usd := float(text.strip().strip("$"))) <= _USD_MAX:
+            return usd
+    raise UsageError(
+        f"{text!r:.40} is not a daily limit",
+        hint=f"give US dollars from {_USD_MIN} to {_USD_MAX}, such as 20 or 7.50",
+    )
+
+
+def _dollars(usd: float) -> str:
+    return f"${usd:,.2f}".removesuffix(".00")
+
+
+def _mode(app: App, project: str | None) -> Mapping[str, Any] | None:
+    """Return how *project* works, or a new one would; None if the running node is too old."""
+    try:
+        return dict(app.call("project_mode", {"node": project}))
+    except MeshError as error:
+        if error.code != NotFound.code:
+            raise
+        return None
+
+
+def _own_budget(app: App, project: str | None) -> Mapping[str, Any] | None:
+    budgets = app.call("budget_show", {"node": project}) if project else ()
+    return next((budget for budget in budgets if budget["of"]["id"] == project), None)
+
+
+def may_offer(app: App, project: str | None) -> bool:
+    mode = _mode(app, project)
+    return mode is not None and mode["may_change"]
+
+
+def missing(app: App, project: str | None, wish: Unattended) -> Unattended | None:
+    """Return what is left to do of *wish* in an existing mesh. Raises Denied and Precondition."""
+    if (mode := _mode(app, project)) is None:
+        raise Precondition(
+            "the running node is too old for --unattended", hint="restart it: mesh down, mesh up"
+        )
+    budget = _own_budget(app, project)
+    usd = budget["limits"]["cost_usd"] if budget else None
+    is_same = budget and (wish.usd is None or (wish.usd, _DAY_S) == (usd, budget["period_s"]))
+    if mode["is_unattended"] and is_same:
+        return None
+    if not mode["may_change"]:
+        raise Denied(
+            "this machine may not change a project's approvals or budget",
+            hint="run it on the founder's or a coordinator's machine, and plain `mesh setup` here",
+        )
+    return wish if budget else Unattended(wish.usd or DEFAULT_USD)
+
+
+def ask(app: App) -> Unattended | None:
+    """Ask the two questions at the terminal. The end of the input declines."""
+    if _answer(_QUESTION) not in {"", "y", "yes"}:
+        return None
+    while (text := _answer(f"daily limit in US dollars [{DEFAULT_USD:g}]")) is not None:
+        try:
+            return Unattended(parse_usd(text) if text else DEFAULT_USD)
+        except UsageError as error:
+            app.warn(error)
+    return None
+
+
+def _answer(question: str) -> str | None:
+    print(f"{question} ", end="", file=sys.stderr, flush=True)
+    line = sys.stdin.readline()
+    return line.strip().lower() if line else None
+
+
+def apply(app: App, project: str | None, wish: Unattended) -> None:
+    """Make the budget hard, keeping the limits that *wish* does not name; then lift approvals."""
+    budget = _own_budget(app, project)
+    limits = budget["limits"] if budget else {}
+    usd = wish.usd or limits.get("cost_usd")
+    period_s = budget["period_s"] if budget and wish.usd is None else _DAY_S
+    if (runs := limits.get("runs")) is None:
+        runs = max(_RUNS_MIN, round(_RUNS_PER_USD * (usd or 0)))
+    amounts = {"cost": usd, "tokens": limits.get("tokens"), "runs": runs}
+    per = f"{period_s}s" if period_s else "total"
+    app.call("budget_set", {"node": project, **amounts, "per": per, "hard": True}, is_write=True)
+    app.call("project_mode", {"node": project, "unattended": True}, is_write=True)
+
+
+def describe(app: App, project: str | None) -> tuple[bool, list[str]]:
+    """Return whether the project is unattended, and lines on what will wait or stop in it."""
+    if (mode := _mode(app, project)) is None:
+        return False, []
+    if jobs := mode["left_to_others"]:
+        app.warning(
+            f"this machine may not {jobs}, so its tasks wait while no coordinator is running; to "
+            f"let it work alone, run on the founder's: mesh grant "
+            f"{app.call('status')['node_id'][:8]} / --role coordinator"
+        )
+    return mode["is_unattended"], list(_lines(mode, _own_budget(app, project)))
+
+
+def _lines(mode: Mapping[str, Any], budget: Mapping[str, Any] | None) -> Iterator[str]:
+    if mode["needs_approval"]:
+        yield "a goal's plans and requests for files wait for your approval (mesh review)"
+        yield "to let them start without you, within a daily limit: mesh setup --unattended"
+    elif mode["is_unattended"] and budget:
+        limits = " or ".join(
+            _dollars(limit) if name == "cost_usd" else f"{limit:,} {name}"
+            for name in ("cost_usd", "tokens", "runs")
+            if (limit := budget["limits"][name]) is not None
+        )
+        period_s = budget["period_s"]
+        period = {_DAY_S: "a day", None: "in total"}.get(period_s) or f"in {span(period_s)}"
+        yield f"it works unattended, and stops at {limits} {period}"
+        yield "a machine that sleeps keeps its share of that; to free it, stop its worker first"
