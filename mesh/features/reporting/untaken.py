@@ -52,7 +52,7 @@ def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | Non
     if is_linked and row is not None:
         why = "no worker is running for its project" + (names and f"; it is assigned to {names}")
         is_lasting = node.now().wall_ms - row.since_ms > LASTING_MS
-        return Untaken("no_worker", why, is_lasting and not names)
+        return Untaken("assigned" if names else "no_worker", why, is_lasting and not names)
     if first is None or not context.can_see(first.on[0]):
         return None
     above = set(lineage(store, task)) - {store.root}
