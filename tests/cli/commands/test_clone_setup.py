@@ -296,7 +296,7 @@ def budget_of(machine):
 
 @pytest.mark.full
 def test_a_person_is_asked_once_whether_to_work_unattended(running, shop):
-    asked = at_terminal(running, shop, ["y", "", "nan", "$7.50"], *CUSTOM)
+    asked = at_terminal(running, shop, ["y", "", "nan", "$7.50", "y"], *CUSTOM)
     assert asked.returncode == 0, asked
     assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": None, "cost_usd": 7.5})
     assert not running.run("create", "Goal", "--breakdown", cwd=shop).stderr
