@@ -264,6 +264,8 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
     lines += [f"about:  {_SUBJECTS[item['about']]}"] if item.get("about") in _SUBJECTS else []
     lines += [f"result: {one_line(item['result'])}"] if item["result"] else []
     lines += [f"result: mesh show {item['document'][:12]}"] if item["document"] else []
+    if verdict := item.get("verdict"):
+        lines.append(one_line(f"review: {verdict['text'] or 'passed'} (by {verdict['by']})"))
     lines += [f"held:   {one_line(item['held'])}"] if item.get("held") else []
     lines += [f"files:  {one_line(', '.join(item['files']))}"] if item["files"] else []
     lines += (

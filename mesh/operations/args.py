@@ -128,6 +128,11 @@ class BreakdownCheckArgs(TypedDict):
     subtasks: str
 
 
+class BreakdownFilesArgs(TypedDict):
+    node: str
+    patterns: str
+
+
 class BreakdownJudgeArgs(TypedDict):
     setting: Literal["on", "off"] | None
     on: str | None

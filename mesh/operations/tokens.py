@@ -57,7 +57,8 @@ class Token:
         is_claim = isinstance(args, Mapping) and bool(args.get("claim"))
         if operation.may == "read" and not is_claim:
             return "read" in self.may or "work" in self.may
-        return operation.may != "all" and "work" in self.may
+        is_for_person = self.is_browser and operation.name == "budget_set"
+        return (is_for_person or operation.may != "all") and "work" in self.may
 
 
 def _hash(secret: str) -> str:

@@ -11,13 +11,14 @@ from collections.abc import Iterator, Sequence
 from typing import Final, TypedDict
 
 from capability.ids import TRASH, WorknodeId
-from capability.ops import NS_PLAIN
+from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import ARCHIVE, PLAN, WRITE
 from mesh.core.errors import Precondition
 from mesh.core.writes import Move, SetRegister, Write
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.memory.handlers import caller_name, comment_on
+from mesh.features.policy.file_scopes import parse_patterns
 from mesh.features.policy.gates import copied_gates
 from mesh.features.policy.plans import plan_at, plan_writes
 from mesh.features.tasks import follow_ups, judgement
@@ -36,7 +37,7 @@ from mesh.features.tasks.replanning import open_subtasks, replaced_gates
 from mesh.features.tasks.rival_plans import running_plans
 from mesh.features.tree.batch import Step, compose_batch
 from mesh.node.node import Node
-from mesh.operations.args import BreakdownCheckArgs
+from mesh.operations.args import BreakdownCheckArgs, BreakdownFilesArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import gates_at, lineage
@@ -50,12 +51,13 @@ from mesh.worknode.lifecycle.facts import Kind
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
 from mesh.worknode.task import PAUSE
 from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import from_json, id_text
+from mesh.worknode.text import from_json, id_text, to_json
 
 #: What subtasks take from their goal, so that the same gates and workers apply to them.
 _INHERITED: Final = ("labels", "skills", "priority", "type", "max_retries", "assignees")
@@ -262,6 +264,23 @@ def _decision_writes(
         elif is_unapproved(replica, task):
             # It was proposed at the same time, on the other side of a partition.
             yield from writer_for(context, task).dropped(is_stray=True)
+
+
+async def set_files(context: Context, args: BreakdownFilesArgs) -> ProposedSubtask:
+    """Give a proposed subtask its plan now, which an approval then leaves as it is."""
+    replica = context.node.replica
+    short = short_id(replica, task := resolve(replica, args["node"]))
+    require_planner(context, task, f"change the files of {short}")
+    if proposing_goal(context, task) is None:
+        raise Precondition(
+            f"task {short} is in no breakdown that awaits a decision",
+            hint=f"change its plan instead: mesh plan show --on {short}",
+        )
+    plan = plan_at(replica, task)
+    rules = to_json(read_fields(replica, plan.id).register(NS_PLAN, "rules")) if plan else {}
+    rules["phases"] = [{"name": _PHASE, "files": parse_patterns(args["patterns"])}]
+    await context.submit([*plan_writes(context, task, "Files that a person chose", rules, _PHASE)])
+    return _views(context, [task])[0]
 
 
 def proposing_goal(context: Context, task: WorknodeId) -> WorknodeId | None:

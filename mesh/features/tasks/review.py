@@ -29,7 +29,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.features.agents.attempt_notes import SUMMARY, note_writes
+from mesh.features.agents.attempt_notes import SUMMARY, note_writes, summary_of
 from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
@@ -93,6 +93,13 @@ class GateCheck(TypedDict):
     files: list[str]
 
 
+class CheckVerdict(TypedDict):
+    """Who has passed a delivery as its validator or reviewer, and what they said."""
+
+    by: str
+    text: str | None
+
+
 class ReviewItem(WorknodeRef):
     """
     A task that awaits review, as `mesh review` lists it.
@@ -113,6 +120,7 @@ class ReviewItem(WorknodeRef):
     held: str | None
     subtasks: list[breakdown.ProposedSubtask]
     about: str
+    verdict: CheckVerdict | None
 
 
 class DecidedGoal(WorkView):
@@ -546,4 +554,17 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
         "result": result if isinstance(result, str) else None,
         "document": None if long_result is None else id_text(long_result),
         "held": hold.reason if hold and hold.missing else None,
+        "verdict": _verdict(context, task_id, delivery) if delivery else None,
     }
+
+
+def _verdict(context: Context, task_id: WorknodeId, delivery: Delivery) -> CheckVerdict | None:
+    if (approval := delivery.approvals.get(ATTESTED)) is None:
+        return None
+    replica = context.node.replica
+    check, text = check_id(task_id, delivery.attempt), None
+    result = replica.store.task_state(check).result
+    # Rival deliveries share a check, whose result may be of the other one.
+    if result and replica.author_of(result.at) == approval.author:
+        text = summary_of(replica, check)
+    return {"by": str(approval.data.get("by") or context.labels()(approval.author)), "text": text}

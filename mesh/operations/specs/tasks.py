@@ -498,6 +498,23 @@ BREAKDOWNS: Final = Family(
             errors=(MISSING, DENIED),
         ),
         Operation(
+            "breakdown_files",
+            "mesh.features.tasks.breakdown:set_files",
+            (
+                Argument("node", required=True, place="TASK", help="A proposed subtask."),
+                Argument("patterns", required=True, help="Its files, separated by commas."),
+                Argument("person", "flag", default=False, is_cli_argument=False),
+            ),
+            effect="write",
+            is_command=False,
+            help="Change the files of a subtask whose breakdown awaits a decision.",
+            answer="the subtask, as `review` lists it",
+            needs="PLAN and WRITE",
+            errors=(MISSING, (5, "it awaits no decision"), DENIED),
+            may="work",
+            subtree=("node",),
+        ),
+        Operation(
             "breakdown_check",
             "mesh.features.tasks.breakdown:check",
             (
@@ -757,7 +774,7 @@ REVIEW: Final = Family(
                 "the empty list'`."
             ),
             answer="a list of `id, short, title, stage, awaits, gates, by, commit, files, result, "
-            "document, subtasks, about`; with a decision, the task",
+            "document, subtasks, about, verdict`; with a decision, the task",
             needs="APPROVE and CLAIM to decide on a delivery; PLAN and WRITE for other decisions",
             errors=(MISSING, (5, "it is not in review"), DENIED),
             may="work",

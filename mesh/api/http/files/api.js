@@ -29,9 +29,12 @@ async function request(path, options, token = localStorage.getItem(TOKEN_KEY)) {
 /** Name an author by its machine, without a process id, as `by_machine` does for the terminal. */
 const byMachine = (key, value) => (key === 'by' && typeof value === 'string' ? value.replace(/\b(worker|lander|claude|codex|gemini|opencode|(?:ba|da|fi|z)?sh|python[\d.]*)(?:-\d+)? \d+ at /, '$1 at ') : value);
 
-const post = async (path, body) => JSON.parse(await (await request(path, { method: 'POST', body })).text(), byMachine).data;
+const post = async (path, body) => JSON.parse(await (await request(path, { method: 'POST', body })).text(), byMachine);
 
-export const call = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
+/** The `data` and any `warnings` of an operation. */
+export const send = (operation, args = {}) => post(`/v1/op/${operation}`, JSON.stringify(args));
+
+export const call = async (operation, args) => (await send(operation, args)).data;
 
 export const download = async (file) => (await request(`/v1/files/${encodeURIComponent(file)}`)).blob();
 

@@ -25,16 +25,20 @@ export const attachments = (task, files) => [
   h('label.upload', { 'data-key': 'upload' }, 'Attach files', h('input', { type: 'file', multiple: true, 'data-change': 'attach', 'data-node': task.id })),
 ];
 
+export const isImage = ({ type, size }) => IMAGES.has(type) && size <= IMAGE_BYTES_MAX;
+
+export async function picture(content, name) {
+  const image = await createImageBitmap(content);
+  const scale = Math.min(1, PREVIEW_PIXELS_MAX / Math.max(image.width, image.height));
+  const canvas = h('canvas', { width: Math.ceil(image.width * scale), height: Math.ceil(image.height * scale), role: 'img', 'aria-label': name });
+  canvas.getContext('2d').drawImage(image, 0, 0, canvas.width, canvas.height);
+  image.close();
+  return canvas;
+}
+
 export function preview({ id, name, size, media_type: type }) {
-  if (IMAGES.has(type) && size <= IMAGE_BYTES_MAX) {
-    return island('div.preview', id, async (element) => {
-      const image = await createImageBitmap(await download(id));
-      const scale = Math.min(1, PREVIEW_PIXELS_MAX / Math.max(image.width, image.height));
-      const canvas = h('canvas', { width: Math.ceil(image.width * scale), height: Math.ceil(image.height * scale), role: 'img', 'aria-label': name });
-      canvas.getContext('2d').drawImage(image, 0, 0, canvas.width, canvas.height);
-      image.close();
-      element.append(canvas);
-    });
+  if (isImage({ type, size })) {
+    return island('div.preview', id, async (element) => element.append(await picture(await download(id), name)));
   }
   const isText = type.startsWith('text/') || type === 'application/json';
   return isText && size <= TEXT_BYTES_MAX && island('div', id, async (element) =>

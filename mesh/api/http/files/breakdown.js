@@ -1,22 +1,49 @@
 // The subtasks that an agent proposes for a goal: their graph, and what each may change.
 
+import { call } from './api.js';
 import { canvas, curve, layOut, shorten, translation } from './diagram.js';
-import { draw, h, island, svg } from './dom.js';
+import { button, draw, h, island, notify, svg } from './dom.js';
 import { markdown } from './markdown.js';
 import { taskLink } from './parts.js';
-import { toTask } from './router.js';
+import { refresh, toTask, written } from './router.js';
 
 const SIZE = { width: 196, height: 48 };
+/** The ids of the subtasks that are being edited. */
+const editing = new Set();
 
 export const breakdown = (subtasks) => [
   island('div.canvas.breakdown', JSON.stringify(subtasks), (element) => drawGraph(element, subtasks)),
   h('ol.breakdown', {}, subtasks.map((task) => h('li', { 'data-key': task.id },
     taskLink(task),
     task.description && markdown(task.description),
-    task.acceptance_criteria && [h('p.meta', {}, 'Done if'), markdown(task.acceptance_criteria)],
-    task.files.length > 0 && h('p.meta', {}, 'May change', task.files.map((name) => [' ', h('code', {}, name)])),
-    task.breakdown && h('p.meta', {}, 'An agent breaks it down later')))),
+    editing.has(task.id) ? editor(task) : terms(task)))),
 ];
+
+const terms = ({ id: node, title, acceptance_criteria: criteria, files, breakdown: isGoal }) => [
+  criteria && [h('p.meta', {}, 'Done if'), markdown(criteria)],
+  files.length > 0 && h('p.meta', {}, 'May change', files.map((name) => [' ', h('code', {}, name)])),
+  isGoal && h('p.meta', {}, 'An agent breaks it down later'),
+  button('', 'editSubtask', 'Change criteria or files', { node }, { 'aria-label': `Change criteria or files of ${title}` }),
+];
+
+const editor = ({ id: node, acceptance_criteria: criteria, files }) => h('form.editor', { 'data-submit': 'saveSubtask', 'data-key': `edit ${node}`, 'data-node': node },
+  h('label', {}, 'Done if', h('textarea', { name: 'criteria', rows: 3, required: true }, criteria)),
+  h('label', {}, 'May change (one pattern on each line)', h('textarea', { name: 'paths', rows: 3, required: files.length > 0 }, files.join('\n'))),
+  h('div.actions', {}, h('button.primary', {}, 'Save'), button('', 'editSubtask', 'Cancel', { node })));
+
+export const actions = {
+  editSubtask({ dataset: { node } }) {
+    if (!editing.delete(node)) editing.add(node);
+    refresh();
+  },
+  async saveSubtask({ dataset: { node }, criteria, paths }) {
+    if (paths.value !== paths.defaultValue) await call('breakdown_files', { node, patterns: paths.value.replaceAll('\n', ','), person: true });
+    if (criteria.value !== criteria.defaultValue) await call('update', { node, set: [['acceptance_criteria', criteria.value]] });
+    editing.delete(node);
+    notify('Saved');
+    written();
+  },
+};
 
 async function drawGraph(element, subtasks) {
   const ids = subtasks.map(({ id }) => id);

@@ -5,6 +5,7 @@ import { describe, h, island, sleep } from './dom.js';
 import { plural } from './format.js';
 import { highlighter } from './highlight.js';
 import { stripEscapes } from './log.js';
+import { annotator } from './notes.js';
 import { stageIcon } from './parts.js';
 
 /** Lines that are rendered before the browser gets a turn. */
@@ -22,7 +23,7 @@ export const changes = (task, files) => island('div.changes',
     // The files may be on a machine that is not reachable yet.
     while (element.isConnected) {
       const diff = await call('diff', { node: task.id }).catch((error) => ({ error }));
-      element.replaceChildren(h('div.stack', {}, diff.error ? h('p.none', {}, describe(diff.error)) : content(diff)));
+      element.replaceChildren(h('div.stack', {}, diff.error ? h('p.none', {}, describe(diff.error)) : content(task.id, diff)));
       if (!diff.error && !(diff.unavailable && files.some(isEvidence))) return;
       await sleep(RETRY_MS);
     }
@@ -30,7 +31,7 @@ export const changes = (task, files) => island('div.changes',
 
 export const isEvidence = ({ role }) => role === 'patch' || role === 'check';
 
-function content({ patch, commit, target, landing, check, truncated, unavailable }) {
+function content(node, { patch, commit, target, landing, check, truncated, unavailable }) {
   const files = parsePatch(patch ?? '');
   let lines = 0;
   return [
@@ -44,7 +45,8 @@ function content({ patch, commit, target, landing, check, truncated, unavailable
         h('b', {}, check.passed ? 'Check passed' : 'Check failed'), h('code', {}, check.command)),
       h('pre.output', { tabindex: '0' }, stripEscapes(check.output ?? 'The output is not available.') || 'No output.')),
     unavailable && h('p.none', {}, `The patch cannot be shown: ${unavailable}`),
-    files.map((file) => fileView(file, (lines += file.lines.length) <= EXPANDED_LINES_MAX || file === files[0])),
+    files.length > 0 && h('p.meta', {}, 'To comment on a line, choose its number.'),
+    files.map((file) => fileView(file, annotator(node, commit, file.name), (lines += file.lines.length) <= EXPANDED_LINES_MAX || file === files[0])),
     truncated && h('p.warn', {}, 'The patch is cut off here. Use git to see the rest.'),
   ];
 }
@@ -79,7 +81,7 @@ function statistics(lines) {
   return h('span.statistics', {}, h('span.good', {}, `+${total('added')}`), ' ', h('span.bad', {}, `−${total('removed')}`));
 }
 
-function fileView({ name, notes, lines }, isOpen) {
+function fileView({ name, notes, lines }, annotate, isOpen) {
   const rows = h('div');
   const element = h('details.file', { open: isOpen },
     h('summary', {}, h('code', {}, name), h('span.meta', {}, notes.join(', ')), statistics(lines)),
@@ -87,9 +89,11 @@ function fileView({ name, notes, lines }, isOpen) {
   element.addEventListener('toggle', async () => {
     const highlight = await highlighter(name.split('.').at(-1).toLowerCase());
     for (let start = 0; start < lines.length && element.isConnected; start += BLOCK_LINES) {
-      rows.append(h('div.block', {}, lines.slice(start, start + BLOCK_LINES).map(({ kind, text, before, after }) =>
-        h(`div.${kind}`, {}, h('span', { 'data-number': before }), h('span', { 'data-number': after }),
-          h('code', {}, kind === 'hunk' ? text : highlight(text))))));
+      rows.append(h('div.block', {}, lines.slice(start, start + BLOCK_LINES).map((line) => {
+        const { kind, text, before } = line;
+        const [number, note] = kind === 'hunk' ? [h('span')] : annotate(line);
+        return [h(`div.${kind}`, {}, h('span', { 'data-number': before }), number, h('code', {}, kind === 'hunk' ? text : highlight(text))), note];
+      })));
       await sleep();
     }
   }, { once: true });

@@ -143,7 +143,8 @@ export function openMenu(anchor, title, content) {
   menu.replaceChildren(h('div', {}, h('p', { id: 'menu-title' }, title), content));
   menu.showPopover();
   const box = anchor.getBoundingClientRect();
-  menu.style.left = `${Math.max(8, box.right - menu.offsetWidth)}px`;
+  // It stays on the screen when that is turned or resized.
+  menu.style.left = `clamp(8px, ${box.right - menu.offsetWidth}px, 100vw - ${menu.offsetWidth + 8}px)`;
   menu.style.top = `${Math.max(8, Math.min(box.bottom + 4, innerHeight - menu.offsetHeight - 8))}px`;
   menu.querySelector('input, button:enabled')?.focus();
 }

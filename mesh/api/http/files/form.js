@@ -1,7 +1,9 @@
 // The form that creates or edits an item.
 
-import { call } from './api.js';
-import { button, h, notify } from './dom.js';
+import { call, upload } from './api.js';
+import { isImage, picture } from './attachments.js';
+import { button, draw, h, island, notify } from './dom.js';
+import { bytes } from './format.js';
 import { PRIORITIES, select } from './parts.js';
 import { refresh, route, toTask, written } from './router.js';
 
@@ -9,12 +11,29 @@ const sheet = document.getElementById('sheet');
 const sheetContent = document.getElementById('inside');
 const LISTS = new Set(['labels', 'assignees', 'depends_on']);
 const KINDS = ['task', 'project', 'folder', 'document', 'issue'];
+const PROJECTS_MAX = 100;
+const LAST_PROJECT_KEY = 'mesh-project';
+/** A new task is deferred until its files have arrived, so that no worker starts without them. */
+const UPLOADING = ['not_before', 'in 365 days'];
 let edited;
+/** Whether `edited` is a task that this form has created and deferred. */
+let isHeld;
+/** The files to upload, by name. */
+const chosen = new Map();
+
+/** The id of a project that is linked to a repository: the one last used here, or else the first. */
+export async function defaultProject() {
+  const ids = (await call('list', { kind: 'project', limit: PROJECTS_MAX, answer: 'short' })).map(({ id }) => id);
+  const links = await call('link_show', { nodes: ids });
+  const linked = ids.filter((_, index) => links[index]);
+  return linked.find((id) => id === localStorage.getItem(LAST_PROJECT_KEY)) ?? linked[0];
+}
 
 /** The text of each input for an existing item. */
 const valuesOf = ({ title = '', priority, fields = {} } = {}) => ({
   title,
   description: fields.description ?? '',
+  acceptance_criteria: fields.acceptance_criteria ?? '',
   priority: String(priority ?? 2),
   labels: (fields.labels ?? []).join(', '),
   assignees: (fields.assignees ?? []).join(', '),
@@ -23,12 +42,13 @@ const valuesOf = ({ title = '', priority, fields = {} } = {}) => ({
 });
 
 export async function openForm({ task, under }) {
-  const parentId = task?.parent ?? under;
+  const parentId = task ? task.parent : under ?? await defaultProject();
   const [items, parent] = await Promise.all([
     call('tree', { depth: 3, limit: 500 }).catch(() => []),
     parentId ? call('show', { node: parentId }) : null,
   ]);
-  edited = task;
+  [edited, isHeld] = [task, false];
+  chosen.clear();
   sheet.dataset.form = 'open';
   const values = { ...valuesOf(task), under: parent?.path ?? '/' };
   const input = (text, name, attributes) => h('label', {}, text, h('input', { name, value: values[name], autocomplete: 'off', ...attributes }));
@@ -36,7 +56,11 @@ export async function openForm({ task, under }) {
     h('div.top', {}, h('h2', { id: 'sheet-title' }, task ? 'Edit' : 'New task'),
       button('.ghost.close', 'closeForm', '✕', {}, { 'aria-label': 'Close' })),
     input('Title', 'title', { required: true, maxlength: 1000 }),
-    h('label', {}, 'Description (Markdown)', h('textarea', { name: 'description', rows: 8 }, values.description)),
+    h('label', {}, 'Description (Markdown)', h('textarea', { name: 'description', rows: 6 }, values.description)),
+    h('label', {}, 'Acceptance criteria', h('textarea', { name: 'acceptance_criteria', rows: 3, placeholder: 'One on each line' }, values.acceptance_criteria)),
+    !task && h('label.choice', {}, h('input', { type: 'checkbox', name: 'goal' }), 'It is a goal: an agent first plans its subtasks'),
+    h('label.upload', {}, 'Files: choose, drop or paste them', h('input', { type: 'file', multiple: true, 'data-change': 'chooseFiles' })),
+    h('ul.chosen'),
     h('div.pair', {},
       !task && h('label', {}, 'Kind', select({ name: 'kind' }, KINDS.map((kind) => [kind, kind]), 'task')),
       h('label', {}, 'Priority', select({ name: 'priority' }, [...PRIORITIES.entries()], values.priority))),
@@ -49,9 +73,31 @@ export async function openForm({ task, under }) {
     h('datalist', { id: 'places' }, items.filter((item) => item.children || !item.stage).map(({ path }) => h('option', { value: path }))),
     input('Depends on', 'depends_on', { placeholder: 'Ids or paths, separated by commas' }),
     h('div.actions', {}, h('button.primary', {}, task ? 'Save' : 'Create'), button('', 'closeForm', 'Cancel')));
+  // A spreadsheet's cells come as text and as a picture, and the text is what was meant.
+  form.addEventListener('paste', (event) => ['text/plain', 'text/html'].every((type) => event.clipboardData.getData(type)) || take(event, event.clipboardData));
+  form.addEventListener('drop', (event) => take(event, event.dataTransfer));
+  form.addEventListener('dragover', (event) => event.dataTransfer.types.includes('Files') && event.preventDefault());
   sheetContent.replaceChildren(form);
   if (!sheet.open) sheet.showModal();
   form.elements.title.focus();
+}
+
+function take(event, { files }) {
+  if (files.length > 0) event.preventDefault();
+  choose(files);
+}
+
+function choose(files = []) {
+  for (const file of files) {
+    // Browsers give every pasted image the same name.
+    let { name } = file;
+    for (let number = 2; chosen.has(name); number += 1) name = file.name.replace(/(\.[^.]*)?$/, `-${number}$1`);
+    chosen.set(name, new File([file], name, file));
+  }
+  draw(sheetContent.querySelector('.chosen'), [...chosen].map(([name, file]) => h('li', { 'data-key': `chosen ${name}` },
+    isImage(file) && island('span', file, async (element) => element.append(await picture(file, name))),
+    h('code', {}, name), h('span.meta', {}, bytes(file.size)),
+    button('.ghost', 'dropFile', '✕', { name }, { 'aria-label': `Remove ${name}` }))));
 }
 
 function leaveForm() {
@@ -66,11 +112,30 @@ export const actions = {
     leaveForm();
     return refresh();
   },
+  chooseFiles(input) {
+    choose(input.files);
+    input.value = '';
+  },
+  dropFile({ dataset }) {
+    chosen.delete(dataset.name);
+    choose();
+  },
+  /** After a failed upload, the next try goes on with the item that exists by then. */
   async save(form) {
-    const id = await (edited ? update(edited, read(form)) : create(read(form)));
-    leaveForm();
-    notify(edited ? 'Saved' : 'Created');
-    if (!edited) location.hash = toTask(id);
+    const [isNew, files] = [!edited || isHeld, [...chosen.values()]];
+    if (edited) await update(edited, read(form));
+    else edited = await create(read(form));
+    const [{ id }, mustRelease] = [edited, isHeld];
+    for (const file of files) {
+      notify(`Uploading ${file.name}…`);
+      await upload(id, file).catch((error) => {
+        throw Object.assign(error, { message: `${file.name} is not attached${mustRelease ? ', so the task waits' : ''}: ${error.message}` });
+      });
+    }
+    if (mustRelease) await call('update', { node: id, set: [[UPLOADING[0], null]] });
+    if (form.isConnected) leaveForm();
+    notify(isNew ? 'Created' : 'Saved');
+    if (isNew) location.hash = toTask(id);
     written();
   },
 };
@@ -78,6 +143,8 @@ export const actions = {
 /** A date with a time is in the browser's zone; words such as "fri" are in the node's. */
 function read(form) {
   const values = Object.fromEntries(new FormData(form));
+  // Each line of a new item's criteria is one of a list, unless it is indented.
+  if (!edited || isHeld) values.acceptance_criteria = values.acceptance_criteria.trim().replace(/^(?=\S)(?![-*] |\d+[.)] )/gm, '- ');
   if (!/^\d{4}-\d\d-\d\d \d\d:\d\d$/.test(values.due) || values.due === valuesOf(edited).due) return values;
   return { ...values, due: new Date(values.due.replace(' ', 'T')).toISOString() };
 }
@@ -90,10 +157,14 @@ function localTime(at) {
   return shifted.toISOString().slice(0, 16).replace('T', ' ');
 }
 
-async function create({ title, description, kind, priority, under, labels, assignees, due, depends_on: after }) {
-  const set = [['description', description], ['labels', split(labels)], ['assignees', split(assignees)], ['due', due]]
+async function create({ title, description, acceptance_criteria: criteria, goal, kind, priority, under, labels, assignees, due, depends_on: after }) {
+  const set = [['description', description], ['acceptance_criteria', criteria], ['labels', split(labels)], ['assignees', split(assignees)], ['due', due]]
     .filter(([, value]) => value.length);
-  return (await call('create', { title, kind, priority, set, after: split(after), under })).id;
+  const what = goal ? { kind: 'task', breakdown: true } : { kind };
+  isHeld = what.kind === 'task' && chosen.size > 0;
+  const item = await call('create', { title, ...what, priority, set: isHeld ? [...set, UPLOADING] : set, after: split(after), under });
+  localStorage.setItem(LAST_PROJECT_KEY, item.parent);
+  return item;
 }
 
 /** Write only the fields that were changed here, because others may have changed the rest. */
@@ -104,5 +175,4 @@ async function update(task, values) {
   if (set.length) await call('update', { node: task.id, set });
   const parentPath = task.path.split('/').slice(0, -1).join('/') || '/';
   if (task.parent && values.under !== parentPath) await call('move', { node: task.id, under: values.under });
-  return task.id;
 }

@@ -4,6 +4,7 @@ import * as alerts from './alerts.js';
 import { follow, signIn } from './api.js';
 import * as attachments from './attachments.js';
 import * as board from './board.js';
+import * as breakdown from './breakdown.js';
 import * as conflicts from './conflicts.js';
 import * as corrections from './corrections.js';
 import * as decisions from './decisions.js';
@@ -15,6 +16,7 @@ import * as keyboard from './keyboard.js';
 import * as list from './list.js';
 import * as log from './log.js';
 import { mesh } from './mesh.js';
+import * as notes from './notes.js';
 import * as overview from './overview.js';
 import { empty } from './parts.js';
 import { queue } from './queue.js';
@@ -37,8 +39,8 @@ const VIEWS = {
   search: search.search,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, board, conflicts, corrections, decisions, filters, form, keyboard, log, overview,
-  search, selection, sidebar, task, tree,
+  alerts, attachments, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard,
+  log, notes, overview, search, selection, sidebar, task, tree,
 ].map((module) => module.actions));
 
 const main = document.getElementById('main');

@@ -180,6 +180,7 @@ const reviewItem = (task) => item(`review ${task.id}`, stageIcon('review'),
     button('', 'approve', task.about === 'goal' ? 'Accept as met' : 'Approve', { node: task.id, commit: task.commit }, { 'aria-label': `Approve ${task.title}` }),
   ],
   task.about === 'files' && h('p.warn', {}, task.files.join(', ')),
+  task.verdict && h('p.summary', {}, h('span.good', {}, 'Passed its review. '), excerpt(task.verdict.text ?? '')),
   task.held && h('p.warn', {}, sentence(task.held)),
   task.result && h('p.summary', {}, excerpt(task.result)));
 

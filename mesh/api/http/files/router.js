@@ -1,6 +1,6 @@
 // The address determines what is shown. After any event the view is queried and drawn again.
 
-import { ApiError, call } from './api.js';
+import { ApiError, call, send } from './api.js';
 import { notify, showError } from './dom.js';
 
 /** Ages and lost heartbeats produce no events, so the page also refreshes this often. */
@@ -122,11 +122,11 @@ export function written() {
   refresh();
 }
 
-/** Perform a user's action and report the outcome. Returns null if it failed. */
+/** Perform a user's action and report the outcome; `message` may be a function of it. Returns null if it failed. */
 export async function perform(operation, args, message, undo) {
   try {
-    const data = await call(operation, args);
-    notify(message, undo);
+    const { data, warnings = [] } = await send(operation, args);
+    notify([message instanceof Function ? message(data) : message, ...warnings].join('. '), undo);
     written();
     return data;
   } catch (error) {

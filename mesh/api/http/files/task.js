@@ -12,6 +12,7 @@ import { openForm } from './form.js';
 import { compact, duration, money, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
+import { hasNotes, notesBar } from './notes.js';
 import { criteriaList, judgement, outcome, pullRequest, waitText } from './outcomes.js';
 import { PRIORITIES, composer, count, label, stageBadge, stageIcon, taskLink } from './parts.js';
 import { pullReason } from './pulls.js';
@@ -76,7 +77,8 @@ export async function showTask({ task: node, tab, attempt, log }) {
       messageBox(task),
       revertBox(task),
       verdict(task, reviews.find(({ id }) => id === task.id)),
-      tabs(task, files, tab, attempt, log)),
+      tabs(task, files, tab, attempt, log),
+      notesBar(task)),
     h('div.side', {}, properties(task), controls(task),
       related('Depends on', needs, (other) => waiver(task, other)),
       related('Blocks', neededBy),
@@ -115,7 +117,7 @@ function decision(task, review) {
   if (request) {
     const [title, approve, reject, placeholder] = request;
     return callout(title, criteria, review?.result && markdown(review.result), review?.document && longResult(review.document),
-      composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id })], { node: task.id }));
+      composer('reject', task.id, placeholder, [h('button', {}, reject), button('.primary', 'approve', approve, { node: task.id, about: review?.about })], { node: task.id }));
   }
   if (task.stage === 'needs_answer') {
     const open = task.questions.filter(({ answer }) => !answer);
@@ -126,7 +128,7 @@ function decision(task, review) {
       h('div.actions', {}, button('.primary', 'retry', 'Retry', { node: task.id })));
   }
   if (!review) return null;
-  const data = { node: task.id, ...(review.commit && { commit: review.commit }) };
+  const data = { node: task.id, about: review.about, ...(review.commit && { commit: review.commit }) };
   return callout(task.judgement?.verdict === 'not_met' ? 'Goal not met: further subtasks are proposed' : review.awaits.includes('person') ? 'Waiting for your review' : 'Waiting for a validator',
     h('p.meta', {}, review.by ? `Delivered by ${review.by}` : 'Completed without passing its gates',
       review.commit && [' as ', h('code', {}, review.commit.slice(0, 10))], review.gates.length > 0 && ` · Gates: ${review.gates.join(', ')}`),
@@ -134,8 +136,11 @@ function decision(task, review) {
     review.result && markdown(review.result),
     review.document && longResult(review.document),
     review.subtasks.length > 0 && breakdown(review.subtasks),
-    composer('reject', task.id, 'What should the next attempt change?',
-      [h('button', {}, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
+    review.verdict && h('div.verdict', { 'data-key': 'verdict' },
+      h('p', {}, h('b.good', {}, 'Passed its review'), ' ', h('span.meta', {}, `by ${review.verdict.by}`)),
+      review.verdict.text && markdown(review.verdict.text)),
+    composer('reject', task.id, review.about === 'breakdown' ? 'What should change? With Approve, this goes to the subtasks’ agents' : 'What should the next attempt change?',
+      [h('button', { formnovalidate: hasNotes(task.id) }, 'Request changes'), review.awaits.includes('person') && button('.primary', 'approve', 'Approve', data)], data));
 }
 
 /** Whether a goal is met, unless `decision` shows the same text. */
@@ -188,7 +193,7 @@ function activity(task) {
       h('h3', {}, index ? 'Duplicate result' : 'Result', h('span.meta', {}, `${item.by}, `, time(item.at))),
       item.text ? markdown(item.text) : longResult(item.document))),
     timeline(task),
-    composer('comment', task.id, 'Leave a comment', h('button', {}, 'Comment')),
+    composer('comment', task.id, task.stage === 'done' ? 'Leave a comment; an agent reads it only if you reopen the task' : 'Leave a comment', h('button', {}, 'Comment')),
   ];
 }
 

@@ -1,0 +1,73 @@
+// Comments on the lines of a diff. They stay in this browser until they are sent as one request for changes.
+
+import { button, h } from './dom.js';
+import { plural } from './format.js';
+import { perform, refresh } from './router.js';
+
+const QUOTED_MAX = 200;
+/** By stage: the button, and the call that takes a text to the next agent. */
+const REQUESTS = {
+  review: ['Request changes', (node, reject, commit) => ['review', { node, commit, reject, person: true }]],
+  landing: ['Take back and request changes', (to, text) => ['tell', { to, text, now: true }]],
+  done: ['Reopen and request changes', (node, reason) => ['reopen', { node, reason }]],
+  other: ['Send to its agent', (to, text) => ['tell', { to, text }]],
+};
+
+const storageKey = (node) => `mesh-notes ${node}`;
+/** A task's drafts by place. A place names its commit, so a draft outlasts a newer delivery. */
+const draftsOf = (node) => JSON.parse(localStorage.getItem(storageKey(node)) ?? '{}');
+const placeOf = (commit, file, { before, after }) => `${file}:${after || before} (${after ? 'in' : 'removed by'} ${commit.slice(0, 10)})`;
+
+function editor(node, place, code) {
+  const area = h('textarea', { rows: 2, placeholder: 'What should change here?', 'aria-label': `Comment on ${place}` }, draftsOf(node)[place]?.text);
+  area.oninput = () => {
+    const draft = area.value.trim() ? { code: code.trim().slice(0, QUOTED_MAX), text: area.value } : undefined;
+    const drafts = draftsOf(node);
+    localStorage.setItem(storageKey(node), JSON.stringify({ ...drafts, [place]: draft }));
+    if (!draft !== !drafts[place]) refresh();
+  };
+  return h('p.line-note', {}, area);
+}
+
+/** Return a function that makes a line's number, which opens its comment, and its draft if it has one. */
+export function annotator(node, commit, file) {
+  const drafts = draftsOf(node);
+  return (line) => {
+    const place = placeOf(commit, file, line);
+    const number = h('button', { type: 'button', 'data-number': line.after, 'aria-label': `Comment on line ${line.after || `${line.before}, removed`}` });
+    number.onclick = () => {
+      const row = number.parentNode;
+      const open = row.nextSibling?.querySelector('textarea');
+      if (open?.value === '') return open.parentNode.remove();
+      if (!open) row.after(editor(node, place, line.text));
+      return row.nextSibling.firstChild.focus();
+    };
+    return [number, place in drafts && editor(node, place, line.text)];
+  };
+}
+
+export const hasNotes = (node) => Object.keys(draftsOf(node)).length > 0;
+
+/** `text`, followed by the task's line comments. */
+export const withNotes = (node, text = '') => [text.trim(), ...Object.entries(draftsOf(node))
+  .map(([place, draft]) => `${place}\n\n    ${draft.code}\n\n${draft.text.trim()}`)].filter(Boolean).join('\n\n');
+
+export function clearNotes(node) {
+  localStorage.removeItem(storageKey(node));
+  document.querySelectorAll('.line-note').forEach((note) => note.remove());
+  refresh();
+}
+
+export const notesBar = ({ id: node, stage, fields }) => hasNotes(node) && h('div.notes-bar', { 'data-key': 'notes' },
+  h('span', {}, `${plural(Object.keys(draftsOf(node)).length, 'line comment')}, not sent`),
+  button('.ghost', 'discardNotes', 'Discard', { node }),
+  button('.primary', 'sendNotes', (REQUESTS[stage] ?? REQUESTS.other)[0], { node, at: stage, commit: fields.delivered?.commit }));
+
+export const actions = {
+  discardNotes: ({ dataset }) => clearNotes(dataset.node),
+  async sendNotes({ dataset: { node, at, commit } }) {
+    const field = document.querySelector('[data-submit="reject"] textarea');
+    const request = (REQUESTS[at] ?? REQUESTS.other)[1](node, withNotes(node, field?.value), commit);
+    if (await perform(...request, ({ outlook }) => (outlook ? `Sent: ${outlook}` : 'Changes requested'))) clearNotes(node);
+  },
+};
