@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import re
 from functools import partial
 from random import Random
@@ -24,6 +25,7 @@ class Correction:
     Attributes:
         word: What it says. An agent that reads it writes a file of that name.
         is_cut_off: The network is partitioned shortly before it is made.
+        is_file: A comment is attached as a file instead, which only an agent is given.
         is_binding: It was made while work without it had to be flagged.
     """
 
@@ -34,6 +36,7 @@ class Correction:
     machine: int
     is_cut_off: bool
     delay_s: float
+    is_file: bool = False
     is_binding: bool = False
 
 
@@ -50,6 +53,7 @@ class Corrections:
                 random.randrange(2),
                 is_cut_off=random.random() < 0.25,
                 delay_s=random.choice((0, 0, 1, 4, 12)),
+                is_file=bool(night.options.agent) and number % 2 == 0,
             )
             # A night without faults is a test of one thing.
             for number in range(random.choice((0, 0, 2, 4, 6)) if night.faults else 0)
@@ -79,7 +83,12 @@ class Corrections:
         if correction.kind == "edit":
             said = (await host.do("update", node=task, append=word))["stage"]
         elif correction.kind == "comment":
-            said = (await host.do("comment", node=task, text=word))["stage"]
+            if correction.is_file:
+                content = base64.b64encode(word.encode()).decode()
+                await host.do("file_upload", node=task, name="spec.md", content=content)
+                said = await host.stage(task)
+            else:
+                said = (await host.do("comment", node=task, text=word))["stage"]
         else:
             said = (await host.do("tell", to=task, text=word, now=correction.kind == "now"))[
                 "effect"
@@ -90,7 +99,8 @@ class Corrections:
 
     def heed(self, program, task):
         """Let a task's agent act on the corrections that it is given."""
-        for word in map(bytes.decode, _WORD.findall(program.stdin)):
+        files = (path.read_bytes() for path in program.folder.glob(".mesh-files-*/*.md"))
+        for word in map(bytes.decode, _WORD.findall(b" ".join([program.stdin, *files]))):
             if word.startswith(f"fix-{task.title}-"):
                 (program.folder / word).write_text(word)
 
