@@ -120,8 +120,8 @@ def test_the_quickstart_completes_all_its_tasks_on_two_machines(reader: Reader) 
 
 def test_the_guides_to_queries_triggers_and_plans_run(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up; mesh create Urgent -p 0; mesh create Later -p 4")
-    for page in ("queries", "triggers", "plans"):
-        reader.follow(f"guides/{page}.md")
+    for page in ("guides/queries", "guides/triggers", "reference/plans"):
+        reader.follow(f"{page}.md")
     assert [task["title"] for task in reader.first.ok("view", "show", "urgent")] == ["Urgent"]
     assert len(reader.first.ok("trigger", "list")) >= 4
     assert [plan["phase"] for plan in reader.first.ok("plan", "show")] == ["build"]
