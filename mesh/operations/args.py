@@ -682,6 +682,7 @@ class LandingLeftOutArgs(TypedDict):
     key: str
     text: str
     reviewers: tuple[str, ...]
+    diverges: bool
 
 
 class LandingQueueArgs(TypedDict):

@@ -411,6 +411,7 @@ _STEPS: Final = (
         _text("key", "The commit or review. Each is recorded once.", required=True),
         Argument("text", required=True, help="The flag's message, and any further lines."),
         Argument("reviewers", "texts", default=(), help="The forge's users whose text it has."),
+        _flag("diverges", "The commit does not build on the one that has landed."),
         answer="whether it was recorded",
     ),
     _write(

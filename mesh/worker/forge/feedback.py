@@ -66,7 +66,9 @@ def report_approvals(client: Client, forge: Forge, task: str, seen: Observation)
             said = "\n".join(lines)[:_APPROVAL_CHARACTERS_MAX]
             # A node of an earlier release lacks the operation.
             with suppress(MeshError):
-                left_out.report(client, task, f"review:{review.id}", said, [review.author])
+                left_out.report(
+                    client, task, f"review:{review.id}", said, reviewers=[review.author]
+                )
 
 
 def _place(note: Note) -> str:

@@ -36,10 +36,11 @@ def report_commits(client: Client, remote: Remote, task: str, landed: Sequence[s
             if lines := remote.repository.git(*listing, commit, "--not", *known, "--").splitlines():
                 more = f" and {len(lines) - 1} more" if lines[1:] else ""
                 text = f"commit {lines[0][:200]}{more} on {remote.via}/{branch} did not land"
-                report(client, task, commit, valid_unicode(text))
+                is_on_top = any(remote.repository.contains(commit, it) for it in known[:-1])
+                report(client, task, commit, valid_unicode(text), diverges=not is_on_top)
 
 
-def report(client: Client, task: str, key: str, text: str, reviewers: Sequence[str] = ()) -> None:
-    arguments = {"node": task, "key": key, "text": text, "reviewers": list(reviewers)}
+def report(client: Client, task: str, key: str, text: str, **more: object) -> None:
+    arguments = {"node": task, "key": key, "text": text, **more}
     if client.call("landing_left_out", arguments):
         client.echo(f"flagged {task[:ID_CHARACTERS]}  {text.splitlines()[0]}")

@@ -60,3 +60,18 @@ def test_it_is_flagged_once_whenever_it_was_pushed(worker, origin, monkeypatch, 
     other = worker("two", branch="main")
     other.landing.step(other.client)
     assert causes(member) == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("outcome", [Outcome.DONE, Outcome.TASK_FAILED])
+def test_the_commit_of_a_rival_run_is_not_flagged(worker, nodes, outcome):
+    member, rival = worker(branch="main"), worker("two", "bob", branch="main")
+    task = member.client.new("Cart")
+    with nodes.cut_off("bob"):
+        checkout = member.begin(task)
+        rival.do(task, "touch theirs", outcome)
+        sh(checkout.folder, "touch cart")
+        member.end(checkout)
+        member.land()
+        assert flags(member, task)
+    assert flags(member, task) == []
