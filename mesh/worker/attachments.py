@@ -43,6 +43,7 @@ _IGNORE: Final = b"*\n !*\n"
 _FETCH_S_MAX: Final = 600.0
 #: How long a worker passes over a task whose files it cannot get. A guess.
 _SKIP_S: Final = 60.0
+_SKIP_S_MAX: Final = 1_800.0
 
 
 def folder_of(task: str) -> str:
@@ -149,7 +150,9 @@ class Copies:
                     if not any(entry["text"].endswith(remedy) for entry in log):
                         with suppress(MeshError):
                             client.call_once("comment", {"node": self.task, "text": text})
-                    later = Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=_SKIP_S)
+                    # Each claim counts against a budget's limit on runs.
+                    skip_s = min(_SKIP_S * self.assignment.attempt**2, _SKIP_S_MAX)
+                    later = Report(Outcome.DEFERRED, text, retry_after_s=0, skip_s=skip_s)
                     raise Abort(later) from error
                 client.echo(f"{self.assignment.task['short']}: {error.message}")
                 target.seek(0)

@@ -26,6 +26,7 @@ from crdt.hlc import milliseconds
 from mesh.core.errors import Denied, LocalError, NotFound, Precondition, UsageError
 from mesh.core.file_names import NAME_BYTES_MAX
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.features.files.reach import await_copies
 from mesh.features.files.retention import is_live
 from mesh.features.files.storage import FileStorage, format_size
 from mesh.features.files.views import FileView, file_view
@@ -152,6 +153,7 @@ async def create_with_files(
             for writer in writers:
                 await storage.run(writer.commit)
             await context.submit(batch)
+    await await_copies(context, owner)
 
 
 async def upload(context: Context, args: FileUploadArgs | FileSendArgs) -> FileView:

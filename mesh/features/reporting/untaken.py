@@ -7,12 +7,14 @@ from typing import Final, NamedTuple
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.features.agents.assignment import assignees
+from mesh.features.files.reach import out_of_reach
 from mesh.features.landing.waits import LASTING_MS
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import checked_task, lineage
+from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
 from mesh.worknode.view import kind_of
@@ -25,6 +27,10 @@ UNTAKEN: Final = {
     ),
     "outside": ("outside the project of every running worker", "mesh move {task} --under PROJECT"),
     "untaken": ("taken by no running worker", "change the task, or start a worker that takes it"),
+    "file_away": (
+        "waiting for an attached file",
+        "start that machine, or do without it: mesh file delete FILE",
+    ),
     "no_worker": ("waiting for a worker", "in a clone that is set up, run: mesh work"),
 }
 
@@ -59,6 +65,17 @@ def untaken(context: Context, takers: Takers, task: WorknodeId) -> Untaken | Non
     is_stray = all(kind_of(store, item) != "project" for item in above) and not names
     why = f"no running worker takes it: it {first.why}"
     return Untaken("outside", why, is_stray and _is_linked(replica, first.on[0]))
+
+
+def file_away(context: Context, item: WorknodeId) -> Untaken | None:
+    """Return why workers give back the tasks at and below *item*, if a file is the cause."""
+    record = out_of_reach(context.node, item) if context.is_running else None
+    if record is None or not context.can_see(item):
+        return None
+    replica = context.node.replica
+    machines = ", ".join(sorted(map(context.views().author_name, record.holders))) or "no machine"
+    why = f"its file {record.name} ({short_id(replica, record.id)}) is out of reach, on {machines}"
+    return Untaken("file_away", why, _is_linked(replica, item))
 
 
 def _is_linked(replica: Replica, item: WorknodeId) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import cached_property
+from functools import cache, cached_property, partial
 from typing import Final, NamedTuple, TypedDict
 
 from capability.ids import WorknodeId
@@ -22,7 +22,7 @@ from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
 from mesh.features.reporting.paused_workers import paused_machines, stopped_workers
-from mesh.features.reporting.untaken import UNTAKEN, untaken
+from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
@@ -32,6 +32,7 @@ from mesh.features.tasks.review import subject_of
 from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
 from mesh.worknode.delivery import ATTESTED
+from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.stage import Stage
@@ -123,7 +124,7 @@ class Waits:
 
     def __init__(self, context: Context) -> None:
         self._context, self._replica = context, context.node.replica
-        self._takers = Takers(context)
+        self._takers, self._file_away = Takers(context), cache(partial(file_away, context))
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
@@ -190,7 +191,9 @@ class Waits:
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
 
     def _untaken(self, task: WorknodeId) -> Found | None:
-        special, found = self._special(task), untaken(self._context, self._takers, task)
+        away = filter(None, map(self._file_away, lineage(self._replica.store, task)))
+        special = self._special(task)
+        found = next(away, None) or untaken(self._context, self._takers, task)
         if found is None or is_settling(self._context, task):
             return special
         # The wait of a goal or a revert already names the worker that it needs.

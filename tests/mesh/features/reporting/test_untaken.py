@@ -10,6 +10,7 @@ import pytest
 
 from cli.daemon.worker_service import ServiceFiles
 from mesh.core.workers import job_session
+from mesh.features.files import reach
 from mesh.features.monitoring import channels
 from mesh.features.reporting import setup_needed
 from mesh.features.tasks import takers
@@ -91,6 +92,22 @@ async def test_a_failing_service_and_channel_are_warnings_everywhere_until_they_
         service.delete()
         channels.forget_others(anna.node, [])
         assert await codes() == []
+
+
+async def test_a_file_that_only_an_absent_machine_has_is_named(tmp_path, monkeypatch):
+    monkeypatch.setattr(reach, "COPY_S_MAX", 0)
+    (tmp_path / "spec.md").write_text("It has a cart.")
+    async with mesh_of(tmp_path) as mesh:
+        anna, ben, project = mesh.anna, await mesh.join("ben"), await linked(mesh.anna)
+        goal = await anna.new("Shop", under=project, attach=[str(tmp_path / "spec.md")])
+        assert "spec.md" in str(anna.context.warnings)
+        task = await anna.new("cart", under=goal)
+        await mesh.agree(anna, ben)
+        assert await wait_of(ben, task) != ("file_away", True)
+        await mesh.close("anna")
+        # After a restart it need not wait for her heartbeats to be missed.
+        await mesh.close("ben")
+        assert await wait_of(await mesh.open("ben"), task) == ("file_away", True)
 
 
 ALERT = {"mesh": "acme", "state": "raised", "severity": "high", "found": "é" * 3_000, "remedy": "r"}

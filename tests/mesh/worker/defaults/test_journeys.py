@@ -11,7 +11,6 @@ from mesh.api.mcp.protocol import TOOLS
 from mesh.features.coding_agents.briefing import CONFINED_COMMANDS
 from tests.mesh.worker.defaults.shop import PUSH, proposing
 from tests.mesh.worker.forge.conftest import stand_in
-from tests.released.mixed import converge
 
 __all__ = ["stand_in"]
 pytestmark = [pytest.mark.netns, pytest.mark.timeout(600)]
@@ -34,8 +33,13 @@ work() {{
 def test_the_second_machine_meets_a_goal_while_the_first_is_off(shop):
     assert shop.set_up("--unattended", agent=HARD_GOAL)["unattended"]
     second = shop.add_machine("--role", "coordinator")
-    goal = shop.new("Build a shop", "--breakdown")
-    converge(second.machine, shop.machine)
+    (shop.box / "spec.md").write_text("It has a cart and a total.")
+    run = shop.run(
+        "--json", "create", "Build a shop", "--breakdown", "--attach", shop.box / "spec.md"
+    )
+    goal = json.loads(run.stdout)["data"]["id"]
+    # On a slow machine the command may give up on a second copy, but then it says so.
+    shop.until(lambda: "spec.md" not in run.stderr or second.ok("file", "list", goal)[0]["local"])
     shop.ok("down")
     second.work()
     assert second.ok("show", goal)["judgement"]["verdict"] == "met", shop.runs()
