@@ -294,6 +294,7 @@ class Membership:
             target.failed(reason, now.mono_ms, self.random)
             self._discard_if_unused(opened.peer)
             return []
+        target.parting = reason
         target.disconnected(opened.opened_ms, now.mono_ms, self.random)
         return self._remember(target, now)
 

@@ -41,6 +41,8 @@ class PeerView:
     asked: bool = False
     #: Whether it answers, but one side refuses the other.
     refused: bool = False
+    #: Why its last accepted link ended. Unlike `last_error`, this outlasts failed dials.
+    parting: str = ""
 
 
 @define
@@ -72,6 +74,7 @@ class Target:
     tried_ms: int | None = None
     failures: int = 0
     last_error: str = ""
+    parting: str = ""
     #: When it last closed a new link, presumably because it was full; monotonic ms.
     full_ms: int | None = None
     #: Verified as a member, not merely announced.
@@ -186,6 +189,7 @@ class Target:
             last_seen_ms=self.last_seen_ms,
             asked=self.asked,
             refused=self.refused and self.reached,
+            parting=self.parting,
         )
 
 

@@ -56,9 +56,10 @@ def down_peers(node: Node) -> Iterator[Problem]:
     views = node.known_peers()
     for view in views:
         silent_s = beats.last_heard_s(view.node, now) if view.node in members else None
-        is_unexpected = view.state != "connected" and not (view.last_error or "").endswith(
-            _SHUTDOWN_REASON
-        )
+        # It may have come back since, and been heard only through other peers.
+        is_last_word = 1_000 * ((silent_s or 0) + DOWN_S) > now.wall_ms - view.last_seen_ms
+        has_stopped = view.parting.endswith(_SHUTDOWN_REASON) and is_last_word
+        is_unexpected = view.state != "connected" and not has_stopped
         is_unexpected = is_unexpected and not has_new_key(view, views)
         if silent_s is not None and silent_s >= DOWN_S and is_unexpected:
             unresponsive[view.node] = silent_s

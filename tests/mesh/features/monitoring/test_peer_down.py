@@ -19,6 +19,7 @@ from mesh.node.node import Node, open_node
 from mesh.node.setup import prepare_join
 from mesh.worknode.reading import read_fields
 from mesh.worknode.store import STATUS
+from tests.mesh.features.members import mesh_of, until
 from tests.mesh.node.test_node import LOOPBACK, founded, ticket_from, wall_ms
 
 
@@ -106,3 +107,16 @@ def test_a_machine_that_answers_with_a_new_key_is_not_down() -> None:
     assert peer_down.has_new_key(old, [old, new])
     assert not peer_down.has_new_key(old, [old, evolve(new, state="waiting")])
     assert not peer_down.has_new_key(old, [old, evolve(new, addresses=(("192.0.2.2", 7340),))])
+
+
+async def test_a_clean_stop_is_no_outage_after_dialling_it_has_failed(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        node = (await mesh.join("ben")).node
+        await mesh.close("anna")
+        await until(lambda: any(it.parting not in {"", it.last_error} for it in node.known_peers()))
+        monkeypatch.setattr(
+            type(node.beats), "last_heard_s", lambda _, key, __: 600 * (key != node.node_key)
+        )
+        assert not list(peer_down.down_peers(node))
+        monkeypatch.setattr(peer_down, "_SHUTDOWN_REASON", "never sent")
+        assert list(peer_down.down_peers(node))
