@@ -46,8 +46,9 @@ def report(data: dict[str, Any]) -> str:
     lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
     done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
     lines += _done(done, work["finished"])
+    sources = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
     for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
-        lines += _remarks(title, [(task, text) for task in done for text in task.get(key, ())])
+        lines += _remarks(title, [(task, text) for task in sources for text in task.get(key, ())])
     lines += _listed(
         f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
     )

@@ -22,7 +22,7 @@ from mesh.features.reporting.outcomes import (
     has_changed_tests,
     outcome_of,
 )
-from mesh.features.reporting.remarks import Remarks, remarks_on
+from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.returns import returns_of
 from mesh.operations.context import Context
@@ -67,6 +67,7 @@ class JudgedGoal(WorknodeRef):
     """A goal that was completed, or that is open and was found not to be met."""
 
     judgement: Judgement
+    assumed: list[str]
 
 
 class DoneTask(WorknodeRef, Remarks):
@@ -83,6 +84,7 @@ class OpenGoal(WorknodeRef):
 
     subtasks: int
     done: int
+    assumed: list[str]
 
 
 class Account(TypedDict):
@@ -203,6 +205,7 @@ def _unjudged(context: Context, goals: Iterable[WorknodeId]) -> Iterator[OpenGoa
                 **reference(replica, goal),
                 "subtasks": len(statuses),
                 "done": statuses.count(COMPLETED),
+                "assumed": assumed_in_plans(replica, goal),
             }
 
 
@@ -218,4 +221,8 @@ def _reverted_by(context: Context, revert: WorknodeId) -> list[RevertedTask]:
 
 def _goals(replica: Replica, tasks: Iterable[WorknodeId]) -> list[JudgedGoal]:
     found = ((task, judgement_of(replica, task)) for task in tasks)
-    return [{**reference(replica, task), "judgement": one} for task, one in found if one]
+    return [
+        {**reference(replica, task), "judgement": one, "assumed": assumed_in_plans(replica, task)}
+        for task, one in found
+        if one
+    ]

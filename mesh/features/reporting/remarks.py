@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from mesh.features.agents.attempt_notes import cut, summary_of
+from mesh.features.agents.attempt_notes import cut, notes_of, summary_of
 from mesh.replica.replica import Replica
 from mesh.worknode.files import files_of
 from mesh.worknode.gates import check_id
@@ -54,6 +54,10 @@ def remarks_on(replica: Replica, task: WorknodeId) -> Remarks:
         "review_notes": statements(review, *NOTED),
         "images": _images(replica, task),
     }
+
+
+def assumed_in_plans(replica: Replica, goal: WorknodeId) -> list[str]:
+    return statements("\n".join(note.text for note in notes_of(replica, goal)), *ASSUMED)
 
 
 def _lines(text: str) -> Iterator[str]:

@@ -36,7 +36,7 @@ $ROLE
 def proposing(*titles):
     """Return a command that prints a breakdown, in which each subtask has the file of its name."""
     subtasks = [{"title": it, "acceptance_criteria": "It exists", "files": [it]} for it in titles]
-    return f"printf '%s\\n' 'This is missing.' '' '```json' '{json.dumps(subtasks)}' '```'"
+    return f"printf '%s\\n' 'Assumed: one file each' '' '```json' '{json.dumps(subtasks)}' '```'"
 
 
 @dataclass

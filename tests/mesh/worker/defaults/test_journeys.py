@@ -46,6 +46,8 @@ def test_the_second_machine_meets_a_goal_while_the_first_is_off(shop):
     assert shop.landed() == ["cart", "total"] and "prices.csv" in shop.files()
     assert shop.runs().count("work cart") == 4
     assert not [cause for cause in second.ok("report")["causes"] if cause["count"]]
+    report = second.run("report").stdout
+    assert "one file each" in report and "prices are in euros" in report
     assert all("`Assumed:`" in shop.prompts(role) for role in ("plan", "work"))
 
 
