@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import json
+from functools import partial
+
 import pytest
 
 from tests.agents import programs
 from tests.agents.model import Text, serving
 from tests.agents.provider import Provider
 from tests.agents.test_real_agents import pytestmark, sandbox
+from tests.agents.test_sessions import confine
+from tests.mesh.worker.git.projects import sh
 
 __all__ = ["pytestmark", "sandbox"]
 
@@ -90,3 +95,32 @@ def test_a_local_model_server_needs_only_its_variables(sandbox):
     sandbox.model.script = [Text("DONE: Nothing to do.")]
     run = sandbox.work("claude", "--sandbox")
     assert sandbox.show()["stage"] == "done", run
+
+
+def test_a_declined_key_pays_neither_for_the_trial_run_nor_for_a_task(sandbox, provider):
+    provider.issue()
+    provider.log_in("claude", sandbox.home)
+    key = "made-up-key-of-an-application"
+    answers = {"customApiKeyResponses": {"approved": [], "rejected": [key[-20:]]}}
+    (sandbox.home / ".claude.json").write_text(json.dumps(answers))
+    sh(sandbox.repository, "git config mesh.check true")
+    own = {name: sandbox.environment("claude")[name] for name in ("PATH", "HOME")}
+    run = partial(sandbox.machine.run, cwd=sandbox.repository, **own, **provider.environment())
+    # The provider answers only the subscription's token.
+    setup = run("setup", "--yes", "--agent", "claude", ANTHROPIC_API_KEY=key)
+    assert setup.returncode == 0 and "your subscription" in setup.stdout, setup
+    task = sandbox.machine.ok("create", "Greet", cwd=sandbox.repository)["id"]
+    provider.script = [Text("QUESTION: Who?")]
+    worked = run("work", "--until-empty", ANTHROPIC_API_KEY=key)
+    assert sandbox.machine.ok("show", task)["stage"] == "needs_answer", worked
+
+
+@pytest.mark.parametrize("agent", ["claude", "codex"])
+def test_its_tools_mask_a_copied_secret(sandbox, agent):
+    confine(sandbox)
+    sh(sandbox.repository, "echo PAY_KEY=made-up-secret > .env; git config mesh.copy .env")
+    note = programs.mesh_tool(agent, "remember", text="Pay with made-up-secret")
+    sandbox.model.script = [note, Text("DONE: Noted.")]
+    run = sandbox.work(agent, "--sandbox", "--worktree")
+    log = sandbox.machine.run("export").stdout
+    assert "Pay with (hidden)" in log and "made-up-secret" not in log, run
