@@ -24,7 +24,7 @@ from cli.worker.bare import complete_team, take_clone_defaults
 from cli.worker.following import follow_as_worker
 from cli.worker.forge_options import start_writer, take_forge_settings
 from cli.worker.git_options import git_settings
-from cli.worker.lifecycle import note_unlanded, start_worker, worker_name
+from cli.worker.lifecycle import note_unlanded, start_worker, warn_of_surroundings, worker_name
 from cli.worker.sandbox_options import SandboxOptions
 from cli.worker.setting_options import SectionedCommand, section, setting_options
 from cli.worker.shown_settings import settings_text, shown_settings
@@ -241,6 +241,7 @@ def _model_of(roles: Sequence[Mapping[str, Any]], role: str) -> str | None:
 
 
 def _run(app: App, worker: Worker, jobs: int) -> int:
+    warn_of_surroundings(worker.connection, worker.landing.lander if worker.landing else None, jobs)
     with stop_signals(worker.connection.stopping) as received:
         worker.run(jobs)
         worker.connection.hand_over(lambda: bool(received))

@@ -16,11 +16,13 @@ from cli.output.reporting import wait_lines
 from cli.worker.setting_options import clone_settings
 from mesh.core import sessions
 from mesh.core.errors import MeshError
+from mesh.worker import confinement
 from mesh.worker.awake import kept_awake
 from mesh.worker.connection import Connection
-from mesh.worker.git import preflight
+from mesh.worker.git import copies, preflight
 from mesh.worker.git.workspace import GitWorkspace
 from mesh.worker.landing.lander import Lander
+from mesh.worker.project.file import PATH
 from mesh.worker.runner import Worker
 
 _NAMED_MAX: Final = 5
@@ -53,7 +55,21 @@ def start_lander(connection: Connection, lander: Lander, *, watch: bool | None) 
     # One pass over the queue meets a server's refusal at once, and records it on the tasks.
     if watch or lander.remote.via == "mesh":
         preflight.check_lander(lander.remote, connection, connection.note)
+    warn_of_surroundings(connection, lander)
     _stay_awake(connection, {"repository": lander.target.selection["repository"]}, lander)
+
+
+def warn_of_surroundings(connection: Connection, lander: Lander | None, jobs: int = 0) -> None:
+    """Name what *jobs* tasks and the checks beside them would share or lack."""
+    if (ports := confinement.current().shared_ports()) and max(
+        jobs, lander.jobs if lander else 0
+    ) > 1:
+        connection.note(
+            f"mesh: warning: all jobs share {', '.join(ports)}, so one can fail the tests of "
+            f"another; give each run its own server with `start` in {PATH}"
+        )
+    for warning in copies.warnings(lander.repository) if lander else ():
+        connection.note(f"mesh: warning: {warning}")
 
 
 def _stay_awake(

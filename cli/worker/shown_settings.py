@@ -31,7 +31,7 @@ class ShownSetting(TypedDict):
 
 def shown_settings(app: App, *, is_bare: bool, lands: bool) -> dict[str, ShownSetting]:
     """Return the settings that this command would use, by name."""
-    settings, shown = _after_following(app, clone_settings()), {}
+    settings, shown = after_following(app, clone_settings()), {}
     for name, setting in SETTINGS.items():
         found = settings.resolve(name)
         is_unused = (setting.is_bare_only and not is_bare) or (name == "target" and not lands)
@@ -55,7 +55,7 @@ def settings_text(shown: dict[str, ShownSetting]) -> str:
     return "\n".join(lines)
 
 
-def _after_following(app: App, settings: CloneSettings) -> CloneSettings:
+def after_following(app: App, settings: CloneSettings) -> CloneSettings:
     """Return *settings* as a worker would have them after the last fetch. Nothing is stored."""
     project = settings.project or {}
     with suppress(MeshError):

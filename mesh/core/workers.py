@@ -71,3 +71,23 @@ class ClaimState(StrEnum):
 def disputed_key(head: str) -> str:
     """Return the key by which a pull request's record notes a conflict that only the forge sees."""
     return f"disputed:{head[:8]}"
+
+
+class Circumstance(StrEnum):
+    """What a lander knows about its run of the check on the target. Those of 0.4.0 tell none."""
+
+    SET_UP = "set_up"
+    #: The run had `start` or `[env]`.
+    SERVICES = "services"
+    #: The same tree has passed the same commands in this clone.
+    PASSED_HERE = "passed_here"
+    #: It was confined, with no port of the machine allowed.
+    SEALED = "sealed"
+
+
+def environment_hint(branch: str) -> str:
+    """Return the next step for a target that fails where it has passed."""
+    return (
+        "look for what has changed on that machine, such as a database: mesh sandbox --as-check; "
+        f"if the code is at fault: mesh create 'Repair {branch}' --set repairs={branch}"
+    )

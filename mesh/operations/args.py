@@ -759,6 +759,7 @@ class LandingTargetRecordArgs(TypedDict):
     under: str | None
     node: str | None
     landed: str | None
+    circumstances: tuple[str, ...]
 
 
 class LandingWaitArgs(TypedDict):

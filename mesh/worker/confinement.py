@@ -73,6 +73,15 @@ class Confinement:
     #: What a confined agent needs to know; part of its prompt.
     briefing = ""
 
+    @property
+    def is_sealed(self) -> bool:
+        """Whether commands are known to reach no server of this machine."""
+        return False
+
+    def shared_ports(self) -> list[str]:
+        """Return the servers of this machine that are allowed to every command."""
+        return []
+
     def cell(self, folder: Path, seat: Seat | None = None) -> AbstractContextManager[Cell]:  # noqa: ARG002
         """Open a cell for a task's command, or without a *seat* for a check, set-up or hook."""
         return nullcontext(Cell())

@@ -24,6 +24,7 @@ DISPENSABLE: Final = {
     "gate_verdict": ("tests_reason",),
     "landing_queue": ("limit",),
     "landing_receipt": ("old_tests", "project_check"),
+    "landing_target_record": ("circumstances",),
 }
 
 

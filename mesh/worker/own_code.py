@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from mesh.core.errors import Precondition
+from mesh.worker import outside
 from mesh.worker.confinement import is_confined
 from mesh.worker.obstacles import Obstacle
 
@@ -86,6 +87,7 @@ def _other_checkouts(own: Path) -> list[Path]:
         named = re.search(r"(?m)^\s*worktree = (.+)", os.fsdecode((common / "config").read_bytes()))
         if named or common.name == ".git":
             found.add((common / (named[1] if named else "..")).resolve())
+        found.update(filter(None, [outside.recorded(common)]))
         for pointer in common.glob("worktrees/*/gitdir"):
             with suppress(OSError):
                 found.add(target(pointer).parent)

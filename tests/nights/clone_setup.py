@@ -8,6 +8,7 @@ from random import Random
 from attrs import evolve
 
 from mesh.worker.project.file import PATH
+from tests.nights.services import Services
 
 _MAKEFILE = "check:\n\ttrue\n"
 
@@ -25,6 +26,7 @@ class CloneSetup:
 
     def __init__(self, night):
         self.night, self.is_drawn, self.place = night, night.seed % 2 == 1, {}
+        self.services = Services(night)
         self.retries = [] if self.is_drawn else [["max_retries", "20"]]
 
     def adapted(self, options):
@@ -62,6 +64,7 @@ class CloneSetup:
         for machine in night.machines:
             night.git(machine.clone, "pull", "-q", "--ff-only")
             night.git(machine.clone, "config", "mesh.sandbox", "false")
+            self.services.configure(machine.clone)
             if night.options.route == "mesh":
                 night.git(machine.clone, "config", "mesh.via", "mesh")
             words = ("--", "agent") * (agent == "custom")

@@ -89,7 +89,8 @@ async def cache_cleaner(night, machine, _):
     """Delete the check folders, once no check is running."""
     while machine.busy:  # noqa: ASYNC110
         await trio.sleep(0.1)
-    shutil.rmtree(machine.cache, ignore_errors=True)
+    for folder in (machine.cache, *machine.clone.parent.glob("*-mesh-worktrees/checks")):
+        shutil.rmtree(folder, ignore_errors=True)
 
 
 async def protection(night, _, duration_s):

@@ -308,7 +308,7 @@ class Judge:
                     yield f"a claim on {task}"
             for branch in self._branches_of_done_tasks(machine.clone):
                 yield f"the branch {branch} on {machine.name}"
-            if not all(map(night.reuse.is_spare, machine.cache.glob("worknode-mesh/checks/*"))):
+            if not all(map(night.reuse.is_spare, machine.clone.parent.glob("**/checks/*-*"))):
                 yield f"a check folder on {machine.name}"
         for branch in self._branches_of_done_tasks(night.origin):
             yield f"the branch {branch} on the server"

@@ -55,6 +55,7 @@ class Program:
         )
         if self.environment.get("MESH_TASK_TITLE", "").startswith("Check: ") and name in _AGENTS:
             script = partial(self.night.models.run, script=self.night.reviews.review_as_agent)
+        script = self.night.setup.services.script(self, name, script)
         with self._scope:
             await trio.lowlevel.checkpoint_if_cancelled()
             is_trial = self.process.name.endswith(".setup")

@@ -108,7 +108,7 @@ class Reviews:
         """Whether *failure* is that of an early check, and the task's own fault."""
         task = self.night.tasks.get(failure["node"])
         written = {task.title} if task else self.night.reverts.files_of(failure["node"])
-        if not re.match(r"`[\w/ ]*(check|setup)`", failure.get("reason", "")):
+        if not re.match(r"`[\w/ ]*(check|setup|start)`", failure.get("reason", "")):
             return False
         own = [run for run in self.night.checks if run.machine == machine.name and run.cause]
         # The manual's limit: the machine's trouble spans both runs on the merge, and then ends.

@@ -30,7 +30,7 @@ from mesh.observe import masking, processes
 from mesh.observe.process_tree import ProcessTree
 from mesh.operations import timeslice
 from mesh.storage.home import Home
-from mesh.worker import execution, shell
+from mesh.worker import execution, services, shell
 from mesh.worker.clock import Clock
 from mesh.worker.forge import http
 from mesh.worker.git.process import Git, Result
@@ -39,6 +39,7 @@ from mesh.worker.watchdog import Watchdog
 from tests.mesh.worker.forge import github_stand_in
 from tests.mesh.worker.forge.front import Request
 from tests.nights.programs import Program
+from tests.nights.services import unwrapped
 
 _NETWORK = {"fetch", "push", "ls-remote"}
 #: Commands that change nothing, and whose answer depends only on the repository.
@@ -95,6 +96,8 @@ class Seams:
             (processes, "inspect_process", self.inspect_process),
             (ProcessTree, "members", lambda _: []),
             (Watchdog, "_send", lambda *_: None),
+            # So that a run gets no real temporary folder and no reaper.
+            (services, "is_confined", lambda: True),
             *((module, "SupervisedProcess", self.program) for module in (execution, shell, login)),
             (fcntl, "flock", self.flock),
             *((sys, name, Console(self.night)) for name in ("stdout", "stderr")),
@@ -138,7 +141,7 @@ class Seams:
         self.night.step(f"starting {Path(argv[-1]).name}")
         if not folder.is_dir():
             raise FileNotFoundError(2, "No such file or directory", str(folder))
-        return Program(self.night, argv, folder, environment, stdin, on_output).start()
+        return Program(self.night, unwrapped(argv), folder, environment, stdin, on_output).start()
 
     def flock(self, file, mode):
         process = self.clock.process

@@ -4,6 +4,9 @@ Whether a target passes its check, according to the landers that have run it.
 Each node keeps its latest finding on a target in a register of its own. A failure that another
 machine's pass of the same tree and command contradicts is that machine's fault. Otherwise the
 target fails, until a later finding says that it passes.
+
+A tree that fails where it has passed points to that machine's environment. It gets no repair task,
+unless the check was sealed off from the machine, or fails on another one too.
 """
 
 from __future__ import annotations
@@ -15,6 +18,7 @@ from typing import Final, TypedDict
 
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, NotFound
+from mesh.core.workers import Circumstance
 from mesh.core.writes import SetRegister, Write
 from mesh.features.landing import repair
 from mesh.features.landing.receipts import receipt_of
@@ -39,6 +43,7 @@ class Finding(TypedDict):
     One machine's latest run of the check on the target alone.
 
     `blame` is None after a pass, and otherwise `target`, or `machine` if it passes on `passes_on`.
+    `has_services` is None from a lander that does not read `start` and `[env]`.
     """
 
     repository: str
@@ -48,6 +53,8 @@ class Finding(TypedDict):
     command: str | None
     blame: str | None
     passes_on: str | None
+    is_environment: bool
+    has_services: bool | None
     output: str
     by: str
     node_id: str
@@ -81,6 +88,7 @@ class Blame(TypedDict):
 
     blame: str | None
     passes_on: str | None
+    is_environment: bool
 
 
 def _findings(context: Context) -> Iterator[Finding]:
@@ -89,6 +97,7 @@ def _findings(context: Context) -> Iterator[Finding]:
     for key in read_fields(replica, folder).cell_keys() if replica.store.exists(folder) else ():
         stored = mapping_at(replica, folder, key[1]) if key[1].startswith(_PREFIX) else {}
         commit, at_ms = commit_in(stored.get("commit")), stored.get("at_ms")
+        services = stored.get("has_services")
         if commit is not None and type(at_ms) is int and 0 <= at_ms < 2**47:
             yield {
                 "repository": str(stored.get("repository")),
@@ -98,6 +107,8 @@ def _findings(context: Context) -> Iterator[Finding]:
                 "command": text_in(stored.get("command")),
                 "blame": text_in(stored.get("blame")),
                 "passes_on": text_in(stored.get("passes_on")),
+                "is_environment": stored.get("is_environment") is True,
+                "has_services": services if isinstance(services, bool) else None,
                 "output": text_in(stored.get("output")) or "",
                 "by": str(stored.get("by")),
                 "node_id": key[1].rpartition(":")[2],
@@ -108,7 +119,18 @@ def _findings(context: Context) -> Iterator[Finding]:
 
 def _findings_on(context: Context, repository: str, branch: str) -> list[Finding]:
     own = (f for f in _findings(context) if (f["repository"], f["branch"]) == (repository, branch))
-    return sorted(own, key=lambda finding: (finding["at_ms"], finding["node_id"]))
+    findings = sorted(own, key=lambda finding: (finding["at_ms"], finding["node_id"]))
+    if served := _served_on(findings):
+        for finding in findings:
+            if finding["blame"] == "target" and finding["has_services"] is None:
+                finding["blame"], finding["passes_on"] = "machine", served
+    return findings
+
+
+def _served_on(findings: list[Finding]) -> str | None:
+    """Return a machine that has passed the target with services, which older landers lack."""
+    last = next((f for f in reversed(findings) if f["has_services"] is not None), None)
+    return last["by"] if last and last["has_services"] and last["blame"] is None else None
 
 
 def target_state(context: Context, repository: str, branch: str) -> TargetState:
@@ -144,7 +166,12 @@ async def show(context: Context, args: LandingTargetArgs) -> TargetState:
 async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     """Record the outcome of the check on a target, and open or cancel its repair task."""
     node, repository, branch = context.node, args["repository"], args["branch"]
-    passes_on = None if args["passed"] else _passes_on(context, args)
+    facts = args["circumstances"]
+    has_changed = not args["passed"] and Circumstance.PASSED_HERE in facts
+    is_environment = has_changed and not (
+        Circumstance.SEALED in facts or any(f["blame"] for f in _others(context, args).values())
+    )
+    passes_on = None if args["passed"] or has_changed else _passes_on(context, args)
     blame = None if args["passed"] else "machine" if passes_on else "target"
     before = target_state(context, repository, branch)
     writes: list[Write] = []
@@ -154,6 +181,8 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
             "commit": require_commit(args["commit"]),
             "blame": blame,
             "passes_on": passes_on,
+            "is_environment": is_environment,
+            "has_services": Circumstance.SERVICES in facts if facts else None,
             "by": node.name,
             # Later than every finding that this node has seen, whatever their clocks said.
             "at_ms": max(
@@ -169,24 +198,35 @@ async def record(context: Context, args: LandingTargetRecordArgs) -> Blame:
     repairs: list[Write] = []
     if blame is None and writes:
         repairs = repair.cancel_writes(context, repository, branch)
-    elif blame == "target" and args["repair"]:
-        repairs = repair.create_writes(context, args, is_new=before["failing"] is None)
+    elif blame == "target" and args["repair"] and not is_environment:
+        is_new = before["failing"] is None or before["failing"]["is_environment"]
+        repairs = repair.create_writes(context, args, is_new=is_new)
     # A lander that is confined to a project cannot write the folder. Its waits still say why.
     for batch in filter(None, (writes, repairs)):
         with suppress(Denied):
             await context.submit(batch)
-    return {"blame": blame, "passes_on": passes_on}
+    return {"blame": blame, "passes_on": passes_on, "is_environment": is_environment}
+
+
+def _others(context: Context, args: LandingTargetRecordArgs) -> dict[str, Finding]:
+    """Return other machines' findings on the same tree and command, by node."""
+    needs_services = Circumstance.SERVICES in args["circumstances"]
+    return {
+        finding["node_id"]: finding
+        for finding in _findings_on(context, args["repository"], args["branch"])
+        if (finding["tree"], finding["command"]) == (args["tree"], args["command"])
+        and finding["node_id"] != context.node.node_key.hex()[:16]
+        and (finding["has_services"] or not needs_services)
+    }
 
 
 def _passes_on(context: Context, args: LandingTargetRecordArgs) -> str | None:
     """Return another machine on which this tree passed the command, and has not failed it since."""
     replica, own = context.node.replica, context.node.node_key.hex()[:16]
-    run = (args["tree"], args["command"])
-    findings = {
-        finding["node_id"]: finding
-        for finding in _findings_on(context, args["repository"], args["branch"])
-        if (finding["tree"], finding["command"]) == run and finding["node_id"] != own
-    }
+    run, findings = (args["tree"], args["command"]), _others(context, args)
+    served = _served_on(_findings_on(context, args["repository"], args["branch"]))
+    if served and not args["circumstances"]:
+        return served
     passes = [finding["by"] for finding in findings.values() if finding["blame"] is None]
     with suppress(NotFound):
         receipt = receipt_of(replica, resolve(replica, args["landed"])) if args["landed"] else None

@@ -9,7 +9,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
-from mesh.core.workers import TARGET_FAILING
+from mesh.core.workers import TARGET_FAILING, environment_hint
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for
 from mesh.features.index.subtrees import inside
@@ -175,7 +175,11 @@ def target_problems(state: TargetState) -> Iterator[Found]:
         if repair is not None:
             stage = f"its repair, task {repair['short']}, is in the stage {repair['stage']}"
             hint = stage if is_moving else f"{stage}: see mesh why {repair['short']}, or {hint}"
-        message = f"{branch} fails its check at {failing['commit'][:12]}{_details(failing)}"
+        message = f"{branch} fails its check at {failing['commit'][:12]}"
+        if failing["is_environment"]:
+            message += f" on {failing['by']}, where that commit has passed before"
+            hint = hint if repair else environment_hint(branch)
+        message += _details(failing)
         wait = new_wait(TARGET_FAILING, message, hint, needs_person=not is_moving)
         yield Found({**wait, "by": failing["by"]}, subject)
     for finding in state["paused"]:

@@ -350,7 +350,14 @@ _STEPS: Final = (
         _text("under", "Where to create it. Default: beside `node`."),
         _text("node", "A task that waits for the target."),
         _text("landed", "The task that landed as the tip."),
-        answer="`blame, passes_on`",
+        Argument(
+            "circumstances",
+            "texts",
+            default=(),
+            bytes_max=32,
+            help="Which of set_up, services, passed_here and sealed hold for this run.",
+        ),
+        answer="`blame, passes_on, is_environment`",
     ),
     _write(
         "landing_release",

@@ -20,6 +20,7 @@ from mesh.worker.agents.reading import (
     remove_checkouts,
     repository_at,
 )
+from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import VIA_MESH, Remote
@@ -181,7 +182,7 @@ class GoalWorkspace:
     def _set_up(self, worktree: Worktree) -> Iterator[str]:
         if not isinstance(tasks := self.others, GitWorkspace):
             return
-        if (failure := prepare(worktree, tasks.shell, tasks.setup)) is not None:
+        if (failure := prepare(worktree, tasks.shell, tasks.setup, Use.READER)) is not None:
             output = fenced(failure.output[-_OUTPUT_CHARACTERS_MAX:])
             yield f"Setting it up with `{mask(failure.command)}` failed:\n\n{output}"
         elif tasks.setup:

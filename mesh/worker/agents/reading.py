@@ -15,6 +15,7 @@ from mesh.worker.agents.jobs import Job
 from mesh.worker.agents.models import Purpose
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import leftovers
+from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
@@ -76,7 +77,7 @@ class ReadingCheckout:
             worktree = resources.enter_context(throwaway(repository, commit, purpose.key))
             setup = setup or settings.setup_in(repository)
             with closing(settings.shell(stopping, repository.clock)) as shell:
-                failed = prepare(worktree, shell, setup)
+                failed = prepare(worktree, shell, setup, Use.READER)
             note = f"It has been set up with `{mask(setup)}`." if setup else ""
             if failed is not None:
                 step, output = mask(failed.command), failed.output[-_OUTPUT_CHARACTERS_MAX:].strip()

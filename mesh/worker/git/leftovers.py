@@ -17,10 +17,11 @@ from typing import Final
 
 from mesh.core.branches import ID_CHARACTERS, branch_of, prefix_of
 from mesh.core.errors import NotFound
-from mesh.worker.git import references, spares
+from mesh.worker import outside
+from mesh.worker.git import environments, references, spares
 from mesh.worker.git.preparation import THROWAWAY
 from mesh.worker.git.process import GitError, Result
-from mesh.worker.git.repository import WORKTREES, Busy, Repository, line_of
+from mesh.worker.git.repository import Busy, Repository, line_of
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
@@ -64,6 +65,8 @@ def fetching(repository: Repository, fetch: Callable[[], Result], *written: str)
 def checks_stem(repository: Repository) -> Path | None:
     """Return how the paths of a clone's check folders begin; None if there is no cache for them."""
     name = hashlib.sha256(os.fsencode(repository.common)).hexdigest()[:12]
+    if (folder := outside.opened(repository.common)) is not None:
+        return folder / "checks" / name
     with suppress(OSError, RuntimeError):
         cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache").resolve()
         if not cache.is_relative_to(repository.top):
@@ -74,7 +77,7 @@ def checks_stem(repository: Repository) -> Path | None:
 def remove_checks(repository: Repository) -> None:
     """Remove the worktrees of checks that no longer run, except those that `mesh.keep` keeps."""
     for _, folder in repository.registered():
-        is_landers = _is_landers(folder) and not repository.setting("mesh.keep")
+        is_landers = _is_landers(repository, folder) and not repository.setting("mesh.keep")
         is_throwaway = folder.parent.name.startswith(THROWAWAY)
         if is_landers or (is_throwaway and not Worktree(repository, folder).is_taken_over()):
             locks = (LANDING_LOCK, CONFLICTS_LOCK) if is_landers else (folder.parent.name,)
@@ -84,6 +87,7 @@ def remove_checks(repository: Repository) -> None:
                 with suppress(OSError):
                     folder.parent.rmdir()
     spares.expire(spares.shelf_of(repository))
+    environments.expire(repository)
     # Git does not know a folder whose lander died before it added the worktree.
     stem = checks_stem(repository)
     for folder in stem.parent.glob(f"{stem.name}-*") if stem else ():
@@ -104,7 +108,7 @@ def _holding(repository: Repository, *locks: str) -> Iterator[None]:
 
 def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None:
     """Commit and remove the worktrees of tasks that have ended. *kept* collects those that stay."""
-    top = (repository.top / WORKTREES).resolve()
+    top = repository.tasks_folder
     folders = {*top.glob("*"), *(folder for _, folder in repository.registered())}
     names = {path.name.removesuffix(".removed") for path in folders if path.parent == top}
     for short in sorted(set(filter(_TASK.fullmatch, names)) - kept):
@@ -128,20 +132,23 @@ def remove_ended(repository: Repository, client: Client, kept: set[str]) -> None
                 kept.add(short)
 
 
-def _is_landers(folder: Path) -> bool:
-    return folder.parts[-4:-2] == ("worknode-mesh", "checks")
+def _is_landers(repository: Repository, folder: Path) -> bool:
+    checks, own = folder.parent.parent, outside.recorded(repository.common)
+    return checks.name == "checks" and (
+        checks.parent.name == "worknode-mesh" or checks.parent == own
+    )
 
 
 def _half_made(repository: Repository) -> list[Path]:
     """Return the git directories of workers' worktrees that lack what git writes first."""
-    top = (repository.top / WORKTREES).resolve()
+    top = repository.tasks_folder
     return [
         directory
         for directory, folder in repository.registered()
         if (
             (folder.parent == top and _TASK.fullmatch(folder.name))
             or folder.parent.name.startswith(THROWAWAY)
-            or _is_landers(folder)
+            or _is_landers(repository, folder)
         )
         and not (line_of(directory / "commondir") and line_of(directory / "HEAD").strip("0"))
     ]

@@ -21,6 +21,7 @@ from typing import Final
 from mesh.observe import masking
 from mesh.worker import confinement
 from mesh.worker.file_secrets import secrets_in, without_forge_tokens
+from mesh.worker.git.copies import listed
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
@@ -58,9 +59,11 @@ def copy_in(worktree: Worktree) -> None:
     """Copy the user's uncommitted agent settings and `mesh.copy` files into a task's worktree."""
     top, directory = worktree.repository.top, worktree.git_directory()
     assert directory is not None
+    repository = worktree.repository
+    further = listed(repository) if repository.is_set_up else repository.setting("mesh.copy")
     names = [
         name
-        for name in (*SETTINGS, *worktree.repository.setting("mesh.copy"))
+        for name in dict.fromkeys((*SETTINGS, *further))
         if (top / name).is_file() and _is_inside(worktree.folder, name)
     ]
     if not names:

@@ -10,6 +10,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from mesh.worker.git import copies, local_files
+from mesh.worker.git.environments import Environment, Use
 from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
@@ -20,14 +22,45 @@ from mesh.worker.watchdog import delete_folder
 THROWAWAY: Final = "mesh-check-locked-"
 
 
-def prepare(worktree: Worktree, shell: Shell, setup: str | None) -> ShellResult | None:
-    """Check out the submodules and run the *setup* command; return the step that failed, if any."""
+def prepare(
+    worktree: Worktree,
+    shell: Shell,
+    setup: str | None,
+    use: Use = Use.CHECK,
+    *,
+    may_reuse: bool = True,
+) -> ShellResult | None:
+    """
+    Add the submodules and the files of `copy`, and run *setup*; return the step that failed.
+
+    A worktree that holds just its commit *may_reuse* a kept environment.
+    """
     try:
         worktree.update_submodules()
     except GitError as error:
         return ShellResult("git submodule update", 1, error.message)
-    if setup and (result := shell.run(setup, worktree.folder)).has_failed:
+    names = copies.listed(worktree.repository)
+    local_files.learn_secrets(worktree.repository, names)
+    # A task has them already, hidden from git.
+    copies.copy_into(worktree, [] if use is Use.TASK else names)
+    if not setup:
+        return None
+    versions = [(name, (worktree.repository.top / name).stat().st_ctime_ns) for name in names]
+    environment = Environment(worktree, use, setup, (versions, shell.services.variables))
+    is_kept = environment.is_possible
+    if is_kept and may_reuse:
+        if environment.restore():
+            return None
+        if environment.restored and not shell.run(setup, worktree.folder).has_failed:
+            environment.keep(names)
+            return None
+        # Not every set-up can run over its own results.
+        environment.discard()
+        copies.copy_into(worktree, names)
+    if (result := shell.run(setup, worktree.folder)).has_failed:
         return result
+    if is_kept:
+        environment.keep(names)
     return None
 
 

@@ -6,13 +6,14 @@ import fcntl
 import os
 import re
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from attrs import Factory, field, frozen
 
 from mesh.core.errors import Precondition, Unavailable
+from mesh.worker import outside
 from mesh.worker.clock import SYSTEM, Clock
 from mesh.worker.git import project_values, references
 from mesh.worker.git.answers import Answers
@@ -98,6 +99,16 @@ class Repository:
         folder = self.common / "mesh"
         folder.mkdir(exist_ok=True)
         return folder
+
+    @property
+    def is_set_up(self) -> bool:
+        """Whether `mesh setup` has accepted a project file here."""
+        return (self.common / project_values.STATE_FILE).exists()
+
+    @property
+    def tasks_folder(self) -> Path:
+        """The resolved folder of the tasks' worktrees."""
+        return outside.opened(self.common) or (self.top / WORKTREES).resolve()
 
     def head(self) -> str:
         """Return the HEAD commit of the user's checkout. Raises Precondition if it has none."""
@@ -301,14 +312,23 @@ class Repository:
 
     def worktree_folder(self, name: str) -> Path:
         """Return the path of the worktree *name*, after making git ignore `.worktrees`."""
-        exclude, line = self.common / "info" / "exclude", f"/{WORKTREES}/".encode()
+        link, folder = self.top / WORKTREES, outside.opened(self.common)
+        # For git, a link is no folder.
+        line = f"/{WORKTREES}{'' if folder else '/'}".encode()
+        exclude = self.common / "info" / "exclude"
         known = exclude.read_bytes() if exclude.exists() else b""
         if line not in known.splitlines():
             exclude.parent.mkdir(exist_ok=True)
             with exclude.open("ab") as file:
                 file.write((b"\n" if known[-1:] not in {b"", b"\n"} else b"") + line + b"\n")
-        (self.top / WORKTREES).mkdir(exist_ok=True)
-        return (self.top / WORKTREES).resolve() / name
+        if link.is_symlink() and outside.recorded(self.common) and link.readlink() != folder:
+            link.unlink(missing_ok=True)
+        if folder is None:
+            link.mkdir(exist_ok=True)
+        else:
+            with suppress(FileExistsError):
+                link.symlink_to(folder)
+        return self.tasks_folder / name
 
     @contextmanager
     def lock(self, name: str, *, wait: bool = True) -> Iterator[None]:

@@ -8,7 +8,6 @@ the next worktree has a new git directory and a new top folder.
 
 from __future__ import annotations
 
-import hashlib
 import os
 import shutil
 import time
@@ -22,6 +21,7 @@ from attrs import frozen
 from mesh.observe.processes import inspect_process
 from mesh.worker.git import filters
 from mesh.worker.git.answers import content
+from mesh.worker.git.installed_files import digest
 from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
 from mesh.worker.machine import is_full
@@ -81,7 +81,7 @@ class Spare:
 
     @property
     def _entry(self) -> Path:
-        return self.shelf / f"lent-{_digest(self.folder)}"
+        return self.shelf / f"lent-{digest(self.folder)}"
 
     def take(self, commit: str) -> bool:
         """Reserve a spare that can become a checkout of *commit*, if there is one."""
@@ -137,7 +137,7 @@ class Spare:
                 git = self.repository.git.using(GIT_INDEX_FILE=str(entry / "index"))
                 tracked = git(*STRICT, "ls-files", "-z").split("\0")
                 _delete_untracked(entry / "files", set(tracked))
-                entry.rename(self.shelf / f"ready-{time.time_ns()}-{_digest(self.folder)}")
+                entry.rename(self.shelf / f"ready-{time.time_ns()}-{digest(self.folder)}")
         delete_folder(entry)
 
     def _signature(self) -> str:
@@ -149,7 +149,7 @@ class Spare:
         variables = sorted({**os.environ, **repository.git.environment}.items())
         lfs = [variable for variable in variables if variable[0].startswith("GIT_LFS_")]
         uses_lfs = (repository.common / "lfs").exists() or "lfs.storage" in settings
-        return _digest(settings, *map(content, map(Path, attributes)), uses_lfs and lfs, _boot())
+        return digest(settings, *map(content, map(Path, attributes)), uses_lfs and lfs, boot())
 
 
 def _delete_untracked(top: Path, tracked: set[str]) -> None:
@@ -177,15 +177,11 @@ def _delete_untracked(top: Path, tracked: set[str]) -> None:
 
 def _discard(entry: Path) -> None:
     """Delete *entry*, unless another process takes it first."""
-    delete_folder(entry.rename(entry.with_name(f"old-{_digest(entry.name)}")))
+    delete_folder(entry.rename(entry.with_name(f"old-{digest(entry.name)}")))
 
 
 @cache
-def _boot() -> object:
+def boot() -> object:
     """Return what changes with a restart, after which files that were not synced may be wrong."""
     first = inspect_process(1)
     return content(Path("/proc/sys/kernel/random/boot_id")) or (first and first.process)
-
-
-def _digest(*values: object) -> str:
-    return hashlib.sha256(ascii(values).encode()).hexdigest()[:16]

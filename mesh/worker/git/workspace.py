@@ -17,6 +17,7 @@ from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files, revert, trailers
 from mesh.worker.git.change import Change
 from mesh.worker.git.checkout import WORKED, GitCheckout
+from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, try_start
 from mesh.worker.git.process import GitError
 from mesh.worker.git.remote import Remote
@@ -150,7 +151,9 @@ class GitWorkspace:
             # An earlier attempt may have moved a submodule to a commit that is not available.
             moved = start.earlier and completeness.moved_pointers(worktree, change.base, "HEAD")
             is_bare = start.earlier is None and change.commit == start.commit
-            failure = self._set_up(branch, may_fail=bool(unresolved or moved), is_bare=is_bare)
+            is_new = not is_reused and all(addition.is_committed for addition in start.additions)
+            may_fail = bool(unresolved or moved)
+            failure = self._set_up(branch, may_fail=may_fail, is_bare=is_bare, is_new=is_new)
             if not is_bare or _is_repair(task):
                 failure = failure or self._start_failure(worktree)
             modified = [] if is_reused else completeness.modified_submodules(worktree)
@@ -209,7 +212,9 @@ class GitWorkspace:
         change = Change.measure(self.repository, commit, start.foreign)
         return change or Change(self.repository, commit, (commit,), commit)
 
-    def _set_up(self, branch: TaskBranch, *, may_fail: bool, is_bare: bool) -> str | None:
+    def _set_up(
+        self, branch: TaskBranch, *, may_fail: bool, is_bare: bool, is_new: bool
+    ) -> str | None:
         """
         Prepare a task's worktree: copy agent settings, update submodules and run --setup.
 
@@ -218,7 +223,8 @@ class GitWorkspace:
         this task or its prerequisites, so a failure in it cannot be the task's.
         """
         local_files.copy_in(branch.worktree)
-        failed = prepare(branch.worktree, self.shell, self.setup)
+        may_reuse = is_new and not may_fail
+        failed = prepare(branch.worktree, self.shell, self.setup, Use.TASK, may_reuse=may_reuse)
         if failed is None:
             return None
         step = "the set-up command" if failed.command == self.setup else f"`{failed.command}`"

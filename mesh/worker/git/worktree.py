@@ -18,6 +18,7 @@ from mesh.core import reflog
 from mesh.storage.agent_sessions import TAKEN_OVER
 from mesh.worker.confinement import is_confined
 from mesh.worker.git import filters, spares
+from mesh.worker.git.installed_files import STORE, InstalledFiles
 from mesh.worker.git.process import (
     MECHANICAL,
     NETWORK_S_MAX,
@@ -161,6 +162,7 @@ class Worktree:
         if self.is_registered():
             with self.repository.lock("worktrees"):
                 self.repository.git.run("worktree", "remove", "-f", "-f", "--", str(self.folder))
+        InstalledFiles(self.repository.state / STORE, self.folder).reclaim(trash)
         self._spare.keep(trash)
         delete_folder(trash)
 

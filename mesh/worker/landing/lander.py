@@ -83,6 +83,7 @@ class Lander:
     #: The checks of a failing target that could not be made.
     _rechecks: Backoff = field(factory=Backoff)
     _stopped_at_s: float = 0.0
+    _doubted: set[str] = field(factory=set)
 
     @property
     def remote(self) -> Remote:
@@ -321,18 +322,30 @@ class Lander:
         schedule, now_s = self.target.schedule, self.shell.clock.now()
         if self.check is None or (self._watch_at_s or 0) > now_s:
             return None
+        if self.shell.services:
+            self._doubt_older_landers(client)
         if self._watch_at_s is None:
             # A failure that an earlier process found must not stay on record after its cause.
             state = client.call("landing_target", self.target.identity)
             if state["failing"] or state["paused"]:
                 schedule.trouble = Trouble("", Blame.TARGET)
-        self._watch_at_s = now_s if schedule.trouble is None else now_s + WATCH_S
+        is_watching = schedule.trouble is not None or bool(self.shell.services)
+        self._watch_at_s = now_s + WATCH_S * is_watching
         with suppress(MeshError):
             if schedule.trouble is not None:
                 tip = self.remote.fetch(client)
                 tree = self.repository.tree_of(tip)
                 return tip if schedule.must_recheck(tree, now_s) else None
         return None
+
+    def _doubt_older_landers(self, client: Client) -> None:
+        """Check each commit that has failed without its services. A pass cancels the repair."""
+        state, schedule = client.call("landing_target", self.target.identity), self.target.schedule
+        findings = filter(None, (state["failing"], *state["paused"]))
+        doubted = {f["commit"] for f in findings if f.get("has_services", True) is None}
+        if doubted - self._doubted and schedule.trouble is None:
+            schedule.trouble = Trouble("", Blame.TARGET)
+        self._doubted = doubted
 
     def _recheck(self, judge: TargetJudge, tip: str) -> bool:
         try:

@@ -12,12 +12,14 @@ from attrs import define, evolve
 from mesh.worker import own_code
 from mesh.worker.git import pre_push, spares
 from mesh.worker.git.answers import content
+from mesh.worker.git.installed_files import digest
 from mesh.worker.git.leftovers import CHECK_SHELF, checks_stem
 from mesh.worker.git.merge_tree import merged_tree
 from mesh.worker.git.preparation import prepare
 from mesh.worker.git.process import MECHANICAL
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
+from mesh.worker.landing.outcomes import Outcomes, recall, remember
 from mesh.worker.machine import is_full
 from mesh.worker.obstacles import LanderFailed
 from mesh.worker.shell import Shell, ShellResult
@@ -83,15 +85,17 @@ class Merger:
             git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
         return evolve(repository, git=git).commit_tree(tree, parents, message, must_sign=True)
 
-    def run_check(self, commit: str) -> ShellResult:
+    def run_check(self, commit: str, *, is_cold: bool = False) -> ShellResult:
         """
         Run the check on a clean checkout of *commit*; return the last step, or a failed one.
+
+        A run that *is_cold* uses no kept environment.
 
         Raises LanderFailed instead if it failed on a machine that is in trouble, and
         ChecksCheckout if it has tested the user's checkout.
         """
         assert self.check is not None
-        if (run := self._prepare(commit)) is None:
+        if (run := self.prepare(commit, is_cold=is_cold)) is None:
             with own_code.watched(self.check, self.worktree.repository.top) as variables:
                 run = self.shell.run(
                     self.check, self.worktree.folder, further=variables, starts=True
@@ -103,7 +107,14 @@ class Merger:
                     hint="keep whatever cleans it away from it, or set XDG_CACHE_HOME",
                 )
             self.require_space()
+        remember(self.worktree.repository, self._key(commit), passed=not run.has_failed)
         return run
+
+    def outcomes(self, commit: str) -> Outcomes:
+        return recall(self.worktree.repository, self._key(commit))
+
+    def _key(self, commit: str) -> str:
+        return digest(self.tree_of(commit), self.check, self.setup, self.shell.services)
 
     def require_space(self) -> None:
         """Raise LanderFailed if a disk that git or the check writes to is full."""
@@ -120,7 +131,7 @@ class Merger:
         if self._prepared == self.tree_of(commit):
             self._switch(commit)
         else:
-            self._prepare(commit)
+            self.prepare(commit)
         return self.worktree
 
     def close(self) -> None:
@@ -129,10 +140,15 @@ class Merger:
         with suppress(OSError):
             self.worktree.folder.parent.rmdir()
 
-    def _prepare(self, commit: str) -> ShellResult | None:
+    def prepare(self, commit: str, *, is_cold: bool = False) -> ShellResult | None:
+        """Make the worktree ready for a check of *commit*; return the step that failed, if any."""
+        # What was kept may be the cause of a failure.
+        is_suspect = self.outcomes(commit).failed_last
+        if is_suspect and self.keep:
+            self.worktree.remove()
         self._switch(commit, is_clean=True)
         self._prepared = self.tree_of(commit)
-        return prepare(self.worktree, self.shell, self.setup)
+        return prepare(self.worktree, self.shell, self.setup, may_reuse=not (is_cold or is_suspect))
 
     def _switch(self, commit: str, *, is_clean: bool = False) -> None:
         """Check out *commit* without untracked files; if *is_clean*, without ignored ones too."""

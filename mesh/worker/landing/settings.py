@@ -140,6 +140,7 @@ class GitSettings:
         target = TargetBranch(
             remote, selection, self.squash, self.repair, protect=self.protect, tests=self.tests
         )
+        target.schedule.is_thrifty = repository.is_set_up
         return Lander(target, shell, open_merger, check, self.check_jobs, setup=setup)
 
     def workspace(

@@ -10,6 +10,7 @@ from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
 from mesh.core.excerpts import last_lines
+from mesh.core.workers import Circumstance, environment_hint
 from mesh.worker import confinement
 from mesh.worker.git import trailers
 from mesh.worker.git.remote import Remote
@@ -72,6 +73,11 @@ class TargetBranch:
         branch, trouble = self.remote.branch, self.schedule.trouble
         if trouble is None:
             return None
+        if trouble.blame is Blame.ENVIRONMENT:
+            return TargetFails(
+                f"`{command}` now fails on {branch}{_where()}, though that commit has passed here",
+                hint=environment_hint(branch),
+            )
         if trouble.blame is Blame.TARGET:
             hint = (
                 f"push a fix to {branch}, or mark a task as the repair: "
@@ -127,12 +133,25 @@ class TargetJudge:
             "under": target.selection.get("under"),
             "node": waiting,
             "landed": failure and trailers.landed_task(target.remote.repository, tip),
+            "circumstances": self._circumstances(tip),
         }
-        blame = self.client.call("landing_target_record", arguments)["blame"]
+        answer = self.client.call("landing_target_record", arguments)
+        blame = Blame.ENVIRONMENT.value if answer.get("is_environment") else answer["blame"]
         with target.lock:
             target.schedule.judge_target(
                 tree, Blame(blame) if blame else None, self.client.clock.now()
             )
+
+    def _circumstances(self, tip: str) -> list[Circumstance] | None:
+        if not self.target.remote.repository.is_set_up:
+            return None
+        facts = {
+            Circumstance.SET_UP: True,
+            Circumstance.SERVICES: bool(self.merger.shell.services),
+            Circumstance.PASSED_HERE: self.merger.outcomes(tip).has_passed,
+            Circumstance.SEALED: confinement.current().is_sealed,
+        }
+        return [fact for fact, holds in facts.items() if holds]
 
 
 def _where() -> str:

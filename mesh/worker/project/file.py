@@ -66,7 +66,7 @@ def parse(data: bytes | str, origin: str = PATH) -> Values:
 
 def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     """Like `parse`, but pass over unknown keys, which a later version may have written."""
-    text = _decode(data.encode(errors="replace") if isinstance(data, str) else data, origin)
+    text = decode(data.encode(errors="replace") if isinstance(data, str) else data, origin)
     values: dict[str, Value] = {}
     unknown: list[InvalidFile] = []
     for key, raw in _entries(_load(text, origin)):
@@ -112,7 +112,7 @@ def literal(value: Value) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def _decode(data: bytes, origin: str) -> str:
+def decode(data: bytes, origin: str) -> str:
     if len(data) > FILE_BYTES_MAX:
         raise InvalidFile(
             f"{origin} is larger than {FILE_BYTES_MAX // 1024} KiB",

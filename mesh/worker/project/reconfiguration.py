@@ -69,7 +69,7 @@ class _Following:
         commands = settings.text("check"), settings.text("setup")
         # What passed or failed under other commands shows nothing.
         is_same = has_same_services and commands == (lander.check, lander.setup)
-        schedule = lander.target.schedule if is_same else Schedule()
+        schedule = lander.target.schedule if is_same else Schedule(is_thrifty=True)
         lander.shell.services = settings.services
         lander.check, lander.setup = commands
         lander.open_merger = mergers(lander.repository, lander.shell, *commands)

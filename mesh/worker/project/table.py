@@ -140,12 +140,14 @@ _LANDING: Final = (
     ),
     Setting(
         "reuse-worktrees", Kind.FLAG, Change.ACCEPT, Group.LANDING,
-        "With 1,000 files or more, make new worktrees from the files of earlier ones.",
+        "With 1,000 files or more, make new worktrees from the files of earlier ones. After "
+        "`mesh setup`, also keep what `setup` has installed.",
         option=False, default=True,
     ),
     Setting(
         "copy", Kind.SET, Change.ASK, Group.LANDING,
-        "Copy these uncommitted files, such as .env, into tasks' worktrees.",
+        "Copy these uncommitted files, such as .env, into tasks' worktrees. After `mesh setup`, "
+        "also folders and patterns, and also for checks and reviewers.",
         option=False, validate=validation.inner_path,
     ),
     Setting(
@@ -236,6 +238,12 @@ _SANDBOX: Final = (
         "sandbox.local-binding", Kind.FLAG, Change.ACCEPT, Group.SANDBOX,
         "Let commands listen on local ports under sandbox-runtime.",
         option=False, git="allowLocalBinding",
+    ),
+    Setting(
+        "allow-system-trust", Kind.FLAG, Change.NEVER, Group.SANDBOX,
+        "On macOS, let commands have the system verify certificates, as Go does. That service can "
+        "reach any host.",
+        option=False,
     ),
     Setting(
         "sandbox-tool", Kind.TEXT, Change.NEVER, Group.SANDBOX,

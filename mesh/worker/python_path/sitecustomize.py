@@ -39,7 +39,8 @@ def _twin(path: str) -> str | None:
     if _INSTALLED.intersection(parts):
         return None
     # A task's worktree may be gone, after its set-up has pointed a shared environment at it.
-    return os.path.join(_OWN, *parts[2 if parts[:1] == [".worktrees"] else 0 :])
+    gone = 2 if parts[:1] == [".worktrees"] else int(top.endswith("-mesh-worktrees"))
+    return os.path.join(_OWN, *parts[gone:])
 
 
 class _Redirector:

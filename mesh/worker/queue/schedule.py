@@ -54,6 +54,8 @@ class Blame(Enum):
 
     TARGET = "target"
     MACHINE = "machine"
+    #: The same tree has passed here.
+    ENVIRONMENT = "environment"
 
 
 @frozen
@@ -97,12 +99,16 @@ class Schedule:
     Attributes:
         passes: The trees that have passed, each with whether it failed first.
         old_tests: The trees with old tests that were checked, each with its failure, if any.
+        is_thrifty: Whether it remembers *red*.
+        red: The tree of a target that has failed twice, and has not passed since.
     """
 
     passes: dict[str, bool] = field(factory=dict)
     trouble: Trouble | None = None
     window: int = WINDOW_MAX
     old_tests: dict[str, str] = field(factory=dict, init=False)
+    is_thrifty: bool = field(default=False, kw_only=True)
+    red: str | None = field(default=None, kw_only=True)
     _blocked: dict[str, _Blocked] = field(factory=dict)
     _held: frozenset[str] = frozenset()
 
@@ -179,6 +185,8 @@ class Schedule:
             self.passes.pop(tree, None)
             return
         self.passes[tree] = is_flaky
+        if tree == self.red:
+            self.red = None
         if len(self.passes) > PASSES_MAX:
             del self.passes[next(iter(self.passes))]
         self._widen(1)

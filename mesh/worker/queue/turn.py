@@ -12,6 +12,7 @@ One turn at a delivery, and whose fault a failed check is.
 
 A remembered pass only authorizes a push: the task is blamed only after a fresh run on the target.
 A failure or conflict on a predicted tree blames nobody until the prediction has come true.
+While the target stays red, a second run would only repeat its failure, so each tree gets one.
 """
 
 from __future__ import annotations
@@ -178,7 +179,8 @@ class Turn:
         tree, passes = merged.tree, self.schedule.passes
         is_open = tree is not None and self.has_check and tree not in passes
         # A second run on a predicted tree would mostly repeat the failure of a delivery ahead.
-        runs_max = 1 if merged.is_predicted else RUNS_MAX
+        is_red = merged.target == self.schedule.red and not self.is_repair
+        runs_max = 1 if merged.is_predicted or is_red else RUNS_MAX
         if tree is not None and is_open and self._failures[tree] < runs_max:
             return self._check(tree, on_target=False)
         if merged.is_predicted:
@@ -202,11 +204,16 @@ class Turn:
         if not self._is_on_target:
             assert self._merged is not None
             return self._on_merge(self._merged, now_s)
-        if not passed and self._failures[tree] < RUNS_MAX:
+        if not passed and self._failures[tree] < RUNS_MAX and tree != self.schedule.red:
             return Check(on_target=True)
         if tree in self._unstarted:
             return CannotRun()
+        if not passed and self.schedule.is_thrifty:
+            self.schedule.red = tree
         if self._merged is None or not (passed or self.is_repair):
             return TargetJudged(passed)
+        if self._failures[self._merged.tree or ""] < RUNS_MAX:
+            # The target has recovered, perhaps only after the merge's one run.
+            return self._on_merge(self._merged, now_s)
         self.schedule.narrow()
         return Return(is_conflict=False, target_passed=passed)

@@ -11,6 +11,7 @@ from attrs import frozen
 
 from mesh.core.branches import ID_CHARACTERS, prefix_of
 from mesh.features.processes.bubblewrap import Mount
+from mesh.worker import outside
 from mesh.worker.git.repository import WORKTREES
 
 
@@ -47,12 +48,14 @@ class Layout:
     def branch_prefix(self) -> str | None:
         """How the names of the task's branches start; None unless this is a task's worktree."""
         is_task = re.fullmatch(rf"[a-z0-9]{{{ID_CHARACTERS}}}", self.top.name)
-        is_task = is_task if self.top.parent.name == WORKTREES else None
+        parent = self.top.parent
+        if parent.name != WORKTREES and parent != outside.recorded(self.common):
+            return None
         return f"refs/heads/{prefix_of(self.top.name)}" if is_task else None
 
     def checkouts(self) -> list[Path]:
         """Return every worktree of the clone, and its common git directory, all resolved."""
-        found = [self.top, self.common]
+        found = [self.top, self.common, *filter(None, [outside.opened(self.common)])]
         found += [self.common.parent] if self.common.name == ".git" else []
         with suppress(OSError):
             for directory in (self.common / "worktrees").iterdir():

@@ -84,6 +84,10 @@ def _pypi() -> Registry:
     own = [public(url) for url in named if url][:1]
     if own and not answer:
         return Registry((*own,), {"UV_DEFAULT_INDEX": own[0], "PIP_INDEX_URL": own[0]})
+    if not answer:
+        # Its help names the default index. A lock file or the trial run names the host for files.
+        text = _ask("uv", "pip", "install", "--help").partition("--default-index")[2]
+        return Registry((re.findall(r"https://[\w./-]+", text)[0],))
     default, files, index, extra, trusted, certificate = json.loads(answer)
     index, extra = public(index), list(map(public, extra))
     variables = {
@@ -186,7 +190,7 @@ def _maven() -> Registry:
 
 #: Each set's reader, and what a user does if that finds nothing.
 _READERS: Final[Mapping[str, tuple[Callable[[], Registry], str]]] = {
-    "@pypi": (_pypi, "install pip"),
+    "@pypi": (_pypi, "install pip or uv"),
     "@npm": (_npm, "install npm"),
     "@yarn": (_yarn, "install Yarn"),
     "@conda": (_conda, "install conda and give it a channel"),

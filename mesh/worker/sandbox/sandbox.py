@@ -144,6 +144,14 @@ class Sandbox(Confinement, ABC):
         """Whether the user has opened this machine's ports to the commands."""
         return False
 
+    @property
+    def is_sealed(self) -> bool:
+        return self.is_tested and not (self.shares_ports or self.shared_ports())
+
+    def shared_ports(self) -> list[str]:
+        registries = {host for registry in self.policy.registries for host in registry.hosts}
+        return [str(h) for h in self.policy.hosts if h.is_local and str(h) not in registries]
+
     def lack(self) -> str | None:
         """Return what the agents will miss of their logins, with remedies; None if nothing."""
         policies = map(self.policy.for_agent, (None, *self.policy.other_logins))

@@ -53,7 +53,8 @@ def open_sandbox(
     tool = ["srt" if sys.platform == "darwin" else "bubblewrap", *setting("mesh.sandboxTool")][-1]
     if tool == "srt":
         binds = project_values.flag(git, common, "mesh.allowLocalBinding")
-        return Srt(policy, home, top, find_srt(folder), allows_binding=binds)
+        trusts = project_values.flag(git, common, "mesh.allowSystemTrust")
+        return Srt(policy, home, top, find_srt(folder), allows_binding=binds, allows_trust=trusts)
     if tool != "bubblewrap":
         raise UsageError(
             f"the git setting mesh.sandboxTool has {tool!r:.60}", hint="use bubblewrap or srt"

@@ -19,7 +19,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from attrs import define, frozen
+from attrs import define, field, frozen
 
 from mesh.core.errors import Precondition
 from mesh.storage.home import HIDDEN_HOME
@@ -42,6 +42,9 @@ _SHARED: Final = ("/tmp/claude", "/private/tmp/claude")  # noqa: S108
 #: The tool exits with 0 if its child dies of SIGTERM, so success must leave the file `$0`.
 _OUTER: Final = ("/bin/sh", "-c", '"$@" || exit; [ -e "$0" ] || exit 143')
 _INNER: Final = ("/bin/sh", "-c", '"$@" && : > "$0"')
+_LINKS: Final = ".mesh-links"
+#: The profile denies the system's service for certificates, so programs must read them from a file.
+_MAC_TLS: Final = {"SSL_CERT_FILE": "/etc/ssl/cert.pem", "PIP_USE_DEPRECATED": "legacy-certs"}
 _SECRET_SETTING: Final = re.compile(r"https?://[^/\s]*(:[^/\s]*|[^/\s]{20})@|\.extraheader\n")
 
 
@@ -66,6 +69,8 @@ class Srt(Wrapper):
 
     #: On macOS, whether commands may listen, which opens all of this machine's ports to them.
     allows_binding: bool = False
+    #: On macOS, whether commands may ask the system to verify certificates, as Go must.
+    allows_trust: bool = field(default=False, kw_only=True)
     is_mac: bool = sys.platform == "darwin"
 
     briefing = (
@@ -126,10 +131,19 @@ class Srt(Wrapper):
             rule = config_text([(f"includeIf.gitdir:{pattern}.path", str(included))])
             (room.home / ".gitconfig").write_bytes(os.fsencode(rule))
         self._link_settings(room)
+        self._link_programs(room)
         home, paths = Path.home().resolve(), self.describe(room)
         for path in sorted(map(Path, (*paths["read"], *paths["write"]))):
             if home in path.parents:
                 link_into(room.home, path.relative_to(home), path.resolve())
+
+    def _link_programs(self, room: Room) -> None:
+        """Repeat each hidden link on PATH in the private home: the tool allows only real paths."""
+        seen = self.surroundings.visibility(room.top)
+        folders = {Path(os.path.realpath(folder)) for folder in os.get_exec_path()}
+        for link in seen.links:
+            if link.parent in folders and seen.access(link) in {None, "hidden"}:
+                link_into(room.home, Path(f"{_LINKS}{link}"), link.resolve())
 
     def settings(self, room: Room, port: int, more: Sequence[Path] = ()) -> dict[str, Any]:
         """Return the tool's settings for a command whose proxy is at *port*."""
@@ -161,7 +175,8 @@ class Srt(Wrapper):
             "allowWrite": write,
             "denyWrite": [*locked, *map(Path, _SHARED), self.home.path],
         }
-        return {"network": network, "filesystem": {k: _literal(v) for k, v in lists.items()}}
+        found = {"network": network, "filesystem": {k: _literal(v) for k, v in lists.items()}}
+        return {**found, "enableWeakerNetworkIsolation": True} if self.allows_trust else found
 
     def variables(self, room: Room, full: Mapping[str, str], port: int) -> dict[str, str]:
         passed = self._environment(room, full)
@@ -171,11 +186,13 @@ class Srt(Wrapper):
             passed["JAVA_TOOL_OPTIONS"] = " ".join(filter(None, (*options, java_options(port))))
         # A link in a hidden folder leads nowhere.
         folders = (os.path.realpath(p) if p[:1] == "/" else p for p in os.get_exec_path(passed))
+        path = (p for f in folders for p in (*filter(os.path.isdir, [_twin(room, f)]), f))
         return {
+            **(_MAC_TLS if self.is_mac else {}),
             **self.surroundings.variables(self._cache(room)),
             **passed,
             **proxy_variables(port),
-            "PATH": os.pathsep.join(folders),
+            "PATH": os.pathsep.join(path),
             "PWD": str(room.folder),
             "HOME": str(room.home),
             "MESH_HOME": str(room.files / "mesh"),
@@ -184,7 +201,14 @@ class Srt(Wrapper):
             "GIT_CONFIG_NOSYSTEM": "1",
             # Claude Code ignores TMPDIR on macOS.
             **dict.fromkeys(("TMPDIR", "CLAUDE_CODE_TMPDIR"), str(room.files / "tmp")),
+            # So does zsh, for here-documents.
+            "TMPPREFIX": str(room.files / "tmp/zsh"),
         }
+
+
+def _twin(room: Room, path: str) -> str:
+    """Return where `_link_programs` would repeat *path*."""
+    return f"{room.home / _LINKS}{path}"
 
 
 def _literal(paths: Sequence[Path]) -> list[dict[str, object]]:
@@ -221,7 +245,9 @@ class _Cell(RoomCell):
         # In its working folder the tool creates files, such as .bashrc, which would be committed.
         tool = ("/bin/sh", "-c", 'cd "$0" && exec "$@"', str(own), sandbox.prefix, "-s", str(file))
         inner = (*_INNER, success, *ports.launcher(room.files / ports.SOCKET, self.addresses))
-        cell = [str(room.folder), [*argv], sandbox.variables(room, environment, self.port)]
+        # A program may also be named by the whole path of a hidden link.
+        argv = [os.path.realpath(w) if os.path.islink(_twin(room, w)) else w for w in argv]  # noqa: PTH114
+        cell = [str(room.folder), argv, sandbox.variables(room, environment, self.port)]
         outer = {
             "PATH": path,
             "HOME": str(own),

@@ -60,6 +60,7 @@ class Toolchain:
         version_files: Files that choose a version for all folders below them.
         programs: Commands that print the version that it has chosen.
         host_set: The value of `mesh.allowHost` that allows its registry and passes that on.
+        sign: A file without which, in the checkout or one of its folders, *settings* do not apply.
     """
 
     name: str
@@ -73,6 +74,7 @@ class Toolchain:
     version_files: str = ""
     programs: tuple[str, ...] = ()
     host_set: str = ""
+    sign: str = ""
 
 
 #: The usual parts of a folder into which a program was installed.
@@ -184,6 +186,10 @@ TOOLCHAINS: Final = (
         # It would otherwise put a store into the worktree, to be on the same mount.
         settings={"pnpm_config_store_dir": "{cache}/pnpm-store"},
         host_set="@npm",
+    ),
+    # npm warns of this variable, so only projects of pnpm get it.
+    Toolchain(
+        "pnpm 10", settings={"npm_config_store_dir": "{cache}/pnpm-store"}, sign="pnpm-lock.yaml"
     ),
     Toolchain(
         "Yarn",

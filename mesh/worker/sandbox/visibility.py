@@ -136,11 +136,15 @@ class Surroundings:
 
     def variables(self, cache: Path) -> dict[str, str]:
         """Return what to set for a command that sees its lasting cache at *cache*."""
-        settings = (item for row in TOOLCHAINS for item in row.settings.items())
+        rows = (row for row in TOOLCHAINS if not row.sign or self._has(row.sign))
+        settings = (item for row in rows for item in row.settings.items())
         found = {name: text.format(cache=cache) for name, text in settings} | dict(self._places)
         for registry in self.policy.registries:
             found |= registry.variables
         return found
+
+    def _has(self, name: str) -> bool:
+        return (self.top / name).exists() or any(self.top.glob(f"*/{name}"))
 
     def furnish(self, *, home: Path, cache: Path) -> None:
         """Write the toolchains' settings, without tokens, into a new *home* and the *cache*."""

@@ -91,3 +91,19 @@ def test_a_gate_has_services_and_blames_only_work_that_breaks_them(origin):
         run_gates(folder, bad, gates, [])
     sh(folder, f"git reset -q --hard {good}")
     assert "no column" in run_gates(folder, bad, gates, [])[0]
+
+
+def test_a_socket_fits_into_the_temporary_folder(tmp_path, monkeypatch):
+    """tmp-postgres 290: the path of a socket has at most 103 bytes."""
+    monkeypatch.setenv("TMPDIR", sh(tmp_path, f"mkdir {'a' * 100}; echo $PWD/a*"))
+    assert len(run(tmp_path, "echo $TMPDIR/.s.PGSQL.$MESH_PORT.lock", "true").output) < 100
+
+
+def test_a_stop_lets_the_services_shut_down(tmp_path):
+    """delinoio/oss 796: a wrapper does not pass SIGTERM on to its server."""
+    server = "(trap 'touch ended; exit' TERM; touch up; while :; do sleep 1; done) &"
+    with closing(Shell(60, services=Services(f"{server} until ls up; do :; done"))) as shell:
+        shell.listener = lambda _: shell.stopping.set()
+        with pytest.raises(Unavailable):
+            shell.run("echo running; sleep 600", tmp_path, starts=True)
+    assert (tmp_path / "ended").exists()

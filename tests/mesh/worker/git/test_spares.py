@@ -144,7 +144,7 @@ def test_a_spare_is_deleted_if_git_would_now_write_other_files(repository, chang
 
 def test_nothing_is_reused_with_a_shared_build_folder_or_after_a_restart(repository, monkeypatch):
     boots = iter(range(9))
-    monkeypatch.setattr(spares, "_boot", lambda: next(boots))
+    monkeypatch.setattr(spares, "boot", lambda: next(boots))
     assert not is_reused(repository)
     monkeypatch.setenv("CARGO_TARGET_DIR", "/shared")
     assert not spares.is_enabled(repository)

@@ -52,6 +52,12 @@ def test_npm_names_its_registry_from_outside_the_repository(home):
     assert Host("mirror.test", 81) in hosts("@registries")
 
 
+def test_uv_names_its_index_where_no_python_has_pip(home, monkeypatch):
+    monkeypatch.setattr("sys.executable", str(home / "none"))
+    put(home / "uv", answering("--default-index <INDEX> (by default: <https://index.test/simple>)"))
+    assert hosts("@pypi") == (Host("index.test"),)
+
+
 def test_pip_names_its_index_and_its_file_host(home, monkeypatch):
     index = pytest.importorskip("pip._internal.models.index").PyPI
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)

@@ -99,6 +99,7 @@ def test_on_a_mac_only_the_attempts_socket_and_listed_ports_are_open(site):
     site.use("srt")
     server = site.serve(site.origin)
     site.sh(f"git config mesh.allowHost 'localhost:5432 {server.host}'")
+    site.sh("git config mesh.allowSystemTrust true")
     site.confine()
     site.sandbox.is_mac = True
     with site.sandbox.cell(site.worktree(), Seat("job", "", "/")) as cell:
@@ -109,6 +110,8 @@ def test_on_a_mac_only_the_attempts_socket_and_listed_ports_are_open(site):
         assert (variables["https_proxy"], listed) == (f"http://127.0.0.1:{port}", 5432)
         assert network["allowUnixSockets"] == [variables["MESH_HOME"], variables["TMPDIR"]]
         assert not network["allowLocalBinding"] and "allowAllUnixSockets" not in network
+        assert settings["enableWeakerNetworkIsolation"] and variables["SSL_CERT_FILE"]
+        assert variables["TMPPREFIX"].startswith(variables["TMPDIR"])
         hidden = {entry["path"] for entry in settings["filesystem"]["denyRead"]}
         assert {"/Users", *map(str, (site.home, site.clone))} <= hidden
         locked = {Path(entry["path"]).parent for entry in settings["filesystem"]["denyWrite"]}
