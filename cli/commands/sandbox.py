@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 import threading
 from collections.abc import Mapping, Sequence
-from contextlib import closing, nullcontext, suppress
+from contextlib import ExitStack, closing, nullcontext, suppress
 from pathlib import Path
 from typing import Final
 
@@ -15,23 +16,30 @@ from attrs import evolve
 
 from cli.app import App
 from cli.client.repository import linked_project
+from cli.commands.clone_setup.checking import check_worktree, confined, git_settings
 from cli.commands.work import stop_signals
 from cli.parsing.options import command
-from cli.worker.setting_options import setting_option
+from cli.worker.setting_options import clone_settings, setting_option
+from cli.worker.shown_settings import after_following
 from mesh.core import sessions
-from mesh.core.errors import UsageError
+from mesh.core.errors import Precondition, UsageError
 from mesh.observe.process_tree import WORKER_MARKER, ProcessTree
 from mesh.observe.processes import identity
+from mesh.worker import confinement, own_code
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.payers import declined
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.take_over import checked_out, find_confined
 from mesh.worker.clock import SYSTEM
 from mesh.worker.confinement import Resident, Seat
+from mesh.worker.git.repository import Repository
 from mesh.worker.process import REDIRECTING
 from mesh.worker.sandbox.sandbox import Sandbox
 from mesh.worker.sandbox.setup import confining, open_sandbox
 from mesh.worker.sandbox.versions import differences
+from mesh.worker.setup.server import find_target
+from mesh.worker.shell import mask
+from mesh.worker.watchdog import Watchdog
 
 _POLL_S: Final = 0.2
 
@@ -43,6 +51,12 @@ _POLL_S: Final = 0.2
 @click.option("--env", multiple=True, metavar="NAME", help="Pass this variable too. Repeatable.")
 @setting_option("wrap")
 @click.option("--dry-run", is_flag=True, help="Print the policy instead of running a command.")
+@click.option(
+    "--as-check",
+    is_flag=True,
+    help="Run COMMAND, or else the check, as a lander would: in a prepared worktree of the target, "
+    "with its services.",
+)
 @click.argument("words", nargs=-1, metavar="[-- COMMAND…]", type=click.UNPROCESSED)
 def sandbox(
     app: App,
@@ -51,6 +65,7 @@ def sandbox(
     env: tuple[str, ...],
     wrap: str | None,
     dry_run: bool,
+    as_check: bool,
     words: tuple[str, ...],
 ) -> int:
     """
@@ -64,6 +79,13 @@ def sandbox(
     With --agent, a COMMAND that names one of that agent's confined sessions gets that session, its
     folder and its confinement. `mesh show` prints such a command.
     """
+    if as_check:
+        if agent or env or dry_run:
+            raise UsageError(
+                "--as-check uses only the clone's settings",
+                hint="drop --agent, --env and --dry-run",
+            )
+        return _as_check(app, words, wrap)
     if not words and not dry_run:
         raise UsageError("no command was given", hint="add -- COMMAND, or --dry-run")
     folder, process = Path.cwd(), identity(os.getpid())
@@ -91,6 +113,36 @@ def sandbox(
         for line in differences(folder):
             app.note(line)
         code = _run(*cell.command(words, inherited), inside, marker=seat.session)
+        for line in cell.refusals():
+            app.note(line)
+    return code if code >= 0 else 128 - code
+
+
+def _as_check(app: App, words: Sequence[str], wrap: str | None) -> int:
+    repository = Repository.open(Path.cwd())
+    settings = evolve(after_following(app, clone_settings()), typed={"wrap": wrap or ""})
+    if not settings.text("target") or not (words or settings.text("check")):
+        raise Precondition("this clone has no target, or no check", hint="set it up: mesh setup")
+    git, watchdog = git_settings(settings), Watchdog()
+    with closing(git.shell()) as shell, stop_signals(shell.stopping), ExitStack() as resources:
+        resources.callback(watchdog.close)
+        lander = git.lander(repository, shell)
+        tip = find_target(repository, lander.remote.via, lander.remote.branch).tip
+        if wrap or settings.value("sandbox"):
+            resources.enter_context(confined(app.home, repository, settings))
+        # A shell that someone forgets must not hold up the landings.
+        merger = resources.enter_context(check_worktree(lander, tip, may_block=not words))
+        shell.listener = lambda text: print(text, end="", file=sys.stderr, flush=True)
+        if (failed := merger.prepare(tip)) is not None:
+            app.note(f"mesh: `{mask(failed.command)}` {failed.ending}")
+            return failed.code or 1
+        folder, marker = merger.worktree.folder, f"as-check-{os.getpid()}"
+        inherited = {name: value for name, value in os.environ.items() if name not in REDIRECTING}
+        argv = words or ("sh", "-c", str(git.check))
+        served = resources.enter_context(git.services.around(argv, inherited, watchdog))
+        cell = resources.enter_context(confinement.current().cell(folder))
+        watchdog.guard(marker)
+        code = _run(*cell.command(*own_code.redirect(*served, folder)), folder, marker=marker)
         for line in cell.refusals():
             app.note(line)
     return code if code >= 0 else 128 - code

@@ -56,6 +56,12 @@ class _Agent(click.Choice):  # type: ignore[type-arg]
     help="With --unattended, stop the agents at this cost a day. Default: as before, or 50.",
 )
 @click.option(
+    "--draft",
+    is_flag=True,
+    help="Have the agent draft the project file's commands from the repository's CI and "
+    "instructions.",
+)
+@click.option(
     "--check",
     is_flag=True,
     help="With AGENT, only check its settings; exit with 1 if they are incomplete.",
@@ -74,6 +80,7 @@ def setup(
     yes: bool,
     runs: str | None,
     unattended: bool,
+    draft: bool,
     budget: str | None,
     **hooks: bool,
 ) -> int:
@@ -97,10 +104,10 @@ def setup(
             hint="add it; or, to keep approvals: mesh budget set PROJECT --cost USD --hard",
         )
     if agent is not None and runs is None:
-        if unattended:
+        if option := "--draft" * draft or "--unattended" * unattended:
             raise UsageError(
-                f"`mesh setup {agent}` only adds hooks, so it takes no --unattended",
-                hint=f"use: mesh setup --unattended --agent {agent}",
+                f"`mesh setup {agent}` only adds hooks, so it takes no {option}",
+                hint=f"use: mesh setup {option} --agent {agent}",
             )
         if words:
             raise UsageError(
@@ -114,7 +121,7 @@ def setup(
             hint=f"use: mesh setup {'|'.join(TOOLS)} --{name}",
         )
     if hooks["remove"]:
-        if unattended or runs is not None:
+        if unattended or draft or runs is not None:
             raise UsageError("--remove sets nothing up", hint="use it alone: mesh setup --remove")
         from cli.commands.clone_setup.removal import remove  # noqa: PLC0415 - loads the worker
 
@@ -124,7 +131,7 @@ def setup(
 
     wish = Unattended(None if budget is None else parse_usd(budget)) if unattended else None
     words = words if agent is None else (agent, *words)
-    return set_up(app, runs, words, is_confirmed=yes, wish=wish)
+    return set_up(app, runs, words, is_confirmed=yes, drafts=draft, wish=wish)
 
 
 def _connect(app: App, agent: str, *, check: bool, mcp: bool, remove: bool) -> int:

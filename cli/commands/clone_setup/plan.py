@@ -7,6 +7,7 @@ import shlex
 import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from pathlib import Path
 from textwrap import indent
 
 from attrs import define, evolve, field
@@ -19,20 +20,23 @@ from cli.commands.init import host_name
 from cli.worker.agent_options import program_of, with_absolute_script
 from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
+from mesh.worker import outside
 from mesh.worker.agents.driver import AGENTS, PROFILES
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.programs import find_program
 from mesh.worker.project import acceptance
 from mesh.worker.project.acceptance import Grant
 from mesh.worker.project.clone import CloneSettings
-from mesh.worker.project.file import PATH, Values, literal, parse, render
+from mesh.worker.project.file import ENTRIES_MAX, PATH, Values, literal, parse, render
 from mesh.worker.project.setting import Value
 from mesh.worker.project.table import SETTINGS
 from mesh.worker.setup.files import Files
-from mesh.worker.setup.proposal import propose, without_covered_hosts
+from mesh.worker.setup.parts import patterns_of_tests
+from mesh.worker.setup.proposal import without_covered_hosts
 from mesh.worker.setup.server import Target, find_protection, find_remote, find_target
 from mesh.worker.setup.source import Source, choose_file
+from mesh.worker.setup.survey import Survey
 
 
 @define(kw_only=True)
@@ -46,6 +50,9 @@ class Plan:
         is_own_file: Whether the file is, or will be, a change in the user's checkout.
         agent: The agent and its arguments, if they are to be recorded.
         local: The settings to record in git's configuration, since the file lacks them.
+        data: The file's content, unless the checkout has another that must not be replaced.
+        survey: What has proposed the commands, unless someone has changed them.
+        worktrees: Where a clone that has none yet will have its worktrees.
         found: What was found out, and what a person should know.
     """
 
@@ -60,11 +67,20 @@ class Plan:
     agent: tuple[str, ...] = ()
     local: dict[str, str] = field(factory=dict)
     unattended: Unattended | None = None
+    data: bytes | None = None
+    survey: Survey | None = None
+    worktrees: Path | None = None
     found: list[str] = field(factory=list)
 
     @property
     def writes_file(self) -> bool:
         return self.origin is None and self.is_own_file
+
+    @property
+    def is_generated(self) -> bool:
+        """Whether the checkout's file is unpublished, and as `mesh setup` would write it."""
+        path = self.repository.top / PATH
+        return self.is_own_file and path.read_bytes() == render(self.values).encode()
 
     def grants(self) -> list[Grant]:
         return acceptance.grants(self.repository, self.values)
@@ -93,6 +109,8 @@ class Plan:
         yield from self._file_step()
 
     def _file_step(self) -> Iterator[str]:
+        if self.worktrees:
+            yield f"keep the worktrees of tasks and checks in {self.worktrees}"
         text = indent(render(self.values), "    ").rstrip()
         if self.writes_file:
             yield f"write {PATH}, without committing it, and run its commands:\n\n{text}\n"
@@ -127,7 +145,10 @@ def make_plan(app: App, repository: Repository, agent: str | None, words: Sequen
     else:
         plan.origin = PATH if source.is_own else f"{PATH} of {target.branch}"
         plan.values = parse(source.data, plan.origin)
-        plan.is_own_file = source.is_own
+        plan.is_own_file, plan.data = source.is_own, None if source.note else source.data
+        _recognise_proposal(plan)
+    if not (repository.is_set_up or os.path.lexists(repository.top / WORKTREES)):
+        plan.worktrees = outside.choose(repository.top)
     _compare_with_clone(plan, evolve(settings, project=plan.values))
     return plan
 
@@ -164,10 +185,26 @@ def _find_file(repository: Repository, settings: CloneSettings) -> tuple[Target,
     return target, source
 
 
+def commands_of(survey: Survey) -> dict[str, Value]:
+    found = {"setup": survey.proposal.setup, "check": survey.proposal.check}
+    return {name: " && ".join(commands) for name, commands in found.items() if commands}
+
+
+def _recognise_proposal(plan: Plan) -> None:
+    """Treat a file as a proposal if an earlier set-up has ended before it could try its steps."""
+    if plan.is_generated:
+        survey = Survey.of(Files.of(plan.repository.git, plan.target.tip))
+        own = {name: plan.values[name] for name in ("setup", "check") if name in plan.values}
+        if commands_of(survey) == own:
+            plan.survey = survey
+            plan.found += survey.notes()
+
+
 def _propose(plan: Plan, settings: CloneSettings) -> None:
     repository, target = plan.repository, plan.target
-    proposal = propose(Files.of(repository.git, target.tip))
-    plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *proposal.notes]
+    survey = plan.survey = Survey.of(Files.of(repository.git, target.tip))
+    proposal = survey.proposal
+    plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *survey.notes()]
     protection = find_protection(repository, target, settings)
     if protection and protection.is_protected is None:
         plan.found.append(
@@ -181,8 +218,8 @@ def _propose(plan: Plan, settings: CloneSettings) -> None:
         plan.found.append("without a git server, every member of the mesh can read the repository")
     values: dict[str, Value | None] = {
         "target": target.branch,
-        "setup": " && ".join(proposal.setup),
-        "check": " && ".join(proposal.check),
+        **commands_of(survey),
+        "tests": patterns_of_tests(survey.files)[:ENTRIES_MAX],
         "via": VIA_MESH if target.via == VIA_MESH else None,
         "pull-request": bool(protection and protection.is_protected),
         "sandbox": True,

@@ -14,9 +14,11 @@ from mesh.core.errors import Precondition
 from mesh.observe.processes import folder_of, is_running
 from mesh.storage import setup_notices
 from mesh.storage.worker_registry import registrations
+from mesh.worker import outside
 from mesh.worker.git import leftovers, spares
+from mesh.worker.git.installed_files import STORE
 from mesh.worker.git.project_values import STATE_FILE
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH
 from mesh.worker.project.table import SETTINGS
@@ -39,6 +41,8 @@ def remove(app: App) -> int:
     _require_no_worker(app.home.path, repository)
     leftovers.remove_checks(repository)
     delete_folder(spares.shelf_of(repository))
+    delete_folder(repository.state / STORE)
+    outside.remove_if_empty(repository.common, repository.top / WORKTREES)
     removed += _unset(repository)
     setup_notices.path_of(app.home.path, repository.common).unlink(missing_ok=True)
     (repository.common / LINK_FILE).unlink(missing_ok=True)

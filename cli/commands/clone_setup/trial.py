@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import shlex
+import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from string import Template
 from typing import Final
@@ -15,40 +18,46 @@ from attrs import define, evolve, field
 from cli.app import App, printable
 from cli.client.repository import linked_project
 from cli.coding_agents.mesh_command import mesh_command
+from cli.commands.clone_setup.checking import check_worktree, confined, git_settings
 from cli.commands.work import connect, stop_signals
 from cli.output.diagnostics import Finding
 from mesh.core.errors import LocalError, MeshError
-from mesh.worker import confinement
+from mesh.core.excerpts import last_lines
+from mesh.observe.masking import MaskedStream, Masker
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
 from mesh.worker.agents.transcript import Launch
+from mesh.worker.confinement import Seat
 from mesh.worker.connection import Connection
 from mesh.worker.forge.settings import withhold_tokens
-from mesh.worker.git import local_files, preflight
-from mesh.worker.git.leftovers import LANDING_LOCK
+from mesh.worker.git import copies, local_files, preflight
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
-from mesh.worker.git.repository import Busy, Repository
+from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import name_files
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
-from mesh.worker.landing.settings import GitSettings
 from mesh.worker.programs import find_program
 from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.file import PATH
-from mesh.worker.protocols import Fault, Outcome
+from mesh.worker.protocols import Fault, Outcome, Report
 from mesh.worker.sandbox.sandbox import Sandbox
-from mesh.worker.sandbox.setup import confining, open_sandbox
+from mesh.worker.sandbox.srt import Srt
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 from mesh.worker.sandbox.versions import differences
-from mesh.worker.setup import by_products
+from mesh.worker.setup import by_products, diagnosis
+from mesh.worker.setup.ci import Ci
+from mesh.worker.setup.draft import DRAFT_S_MAX
+from mesh.worker.setup.files import Files
 from mesh.worker.setup.login import try_agent
 from mesh.worker.setup.server import Target, find_protection, find_target
-from mesh.worker.shell import ShellResult, mask
+from mesh.worker.setup.survey import Addition, Survey
+from mesh.worker.shell import Shell, ShellResult, mask
 
-#: The end of a failed command's output that is shown.
-_OUTPUT_LINES_MAX: Final = 30
+#: The end of a failed command's output that a draft's agent gets.
+_OUTPUT_CHARACTERS_MAX: Final = 6_000
 #: More by-products than this need a pattern from a person. A guess.
 _BY_PRODUCTS_MAX: Final = 40
+_SLACK_S: Final = 15
 _NOT_FOUND: Final = 127
 _LOGINS: Final = {
     "claude": "claude auth login",
@@ -60,21 +69,55 @@ _LOGINS: Final = {
 
 @define
 class Trial:
-    """The *findings* of a trial run, and the hosts that its failed steps were *refused*."""
+    """
+    The *findings* of a trial run.
+
+    Attributes:
+        refused: The hosts that its failed steps were refused.
+        cannot_listen: Whether a step has failed for want of `local-binding`.
+        failed: The proposal's additions that fail alone, each with the reason.
+        doubts: What a check that passes would miss.
+        output: The end of a failed step's output.
+    """
 
     findings: list[Finding] = field(factory=list)
     refused: list[str] = field(factory=list)
+    cannot_listen: bool = False
+    failed: list[tuple[Addition, str]] = field(factory=list)
+    doubts: list[str] = field(factory=list)
+    output: str = ""
+
+    @property
+    def failures(self) -> set[str]:
+        return {finding.check for finding in self.findings if not finding.ok}
 
 
-def run_trial(app: App, may_ignore: Callable[[Sequence[str]], bool] = lambda _: False) -> Trial:
+def ask_agent(app: App, prompt: str) -> Report:
+    """Return the agent's answer in a throwaway worktree of the target. It is always confined."""
+    connection, repository = connect(app, "draft"), Repository.open(Path.cwd())
+    run = _Run(app, connection, repository, CloneSettings.read(repository.top))
+    with stop_signals(connection.stopping), ExitStack() as resources:
+        lander = run.lander(resources)
+        tip = find_target(repository, lander.remote.via, lander.remote.branch).tip
+        run.sandbox = resources.enter_context(confined(connection.home, repository, run.settings))
+        return run.request(lander, tip, partial(try_agent, prompt=prompt, limit_s=DRAFT_S_MAX))
+
+
+def run_trial(
+    app: App,
+    may_ignore: Callable[[Sequence[str]], bool] = lambda _: False,
+    survey: Survey | None = None,
+    *,
+    breaks: bool = False,
+) -> Trial:
     """
-    Try the current clone's settings. The node must be running.
+    Try the current clone's settings, which *survey* may have proposed. The node must be running.
 
     *may_ignore* gets the patterns of the files that the commands leave, and says whether git
-    ignores them now.
+    ignores them now. With *breaks*, a check that passes is tried on broken files too.
     """
     connection, repository = connect(app, "trial"), Repository.open(Path.cwd())
-    run = _Run(app, connection, repository, CloneSettings.read(repository.top))
+    run = _Run(app, connection, repository, CloneSettings.read(repository.top), survey, breaks)
     with ExitStack() as resources:
         resources.enter_context(stop_signals(connection.stopping))
         patterns = run.steps(resources)
@@ -87,12 +130,32 @@ def run_trial(app: App, may_ignore: Callable[[Sequence[str]], bool] = lambda _: 
     return run.trial
 
 
+@contextmanager
+def _showing(shell: Shell) -> Iterator[None]:
+    """Print the output of the block's commands as it arrives, without secrets."""
+    stream = MaskedStream(Masker(os.environ))
+
+    def show(text: str) -> None:
+        for line in click.unstyle(text).splitlines():
+            with suppress(OSError):
+                print(printable(f"  | {line}"), file=sys.stderr, flush=True)
+
+    shell.listener = lambda text: show(stream.feed(text))
+    try:
+        yield
+    finally:
+        shell.listener = None
+        show(stream.flush())
+
+
 @define
 class _Run:
     app: App
     connection: Connection
     repository: Repository
     settings: CloneSettings
+    survey: Survey | None = None
+    breaks: bool = False
     trial: Trial = field(factory=Trial)
     sandbox: Sandbox | None = None
 
@@ -114,7 +177,7 @@ class _Run:
     def steps(self, resources: ExitStack) -> list[str]:
         """Run the steps that can run; return the patterns of the by-products."""
         try:
-            lander = self._lander(resources)
+            lander = self.lander(resources)
             target = self._target(lander)
         except MeshError as error:
             self.add_error("git", error)
@@ -130,29 +193,28 @@ class _Run:
             self._forge(target)
         if self.settings.value("pull-request") and self.sandbox is None:
             withhold_tokens()
-        with self.step("check"), self._merger(lander, target.tip) as merger:
+        with self.step("check"), check_worktree(lander, target.tip) as merger:
             patterns = self._check(merger, target)
-        if not self.connection.stopping.is_set():
+        # Without the failed additions, the trial is run again.
+        if not (self.connection.stopping.is_set() or self.trial.failed):
             with self.step("agent"):
                 self._agent(lander, target.tip)
         return patterns
 
-    def _lander(self, resources: ExitStack) -> Lander:
-        text, connection = self.settings.text, self.connection
-        git = GitSettings(
-            branch=text("target"),
-            check=text("check"),
-            via=text("via"),
-            setup=text("setup"),
-            services=self.settings.services,
-            check_timeout=int(str(self.settings.value("check-timeout"))),
-        )
+    def lander(self, resources: ExitStack) -> Lander:
+        git, connection = git_settings(self.settings), self.connection
         shell = resources.enter_context(closing(git.shell(connection.stopping, connection.clock)))
         return git.lander(self.repository, shell)
 
     def _target(self, lander: Lander) -> Target:
         via = self.settings.text("via") or DEFAULT_REMOTE
         target = find_target(self.repository, via, lander.remote.branch)
+        is_known = self.repository.resolve(f"refs/remotes/{via}/{target.branch}")
+        if not (is_known or target.trouble or via == VIA_MESH):
+            self.app.warning(
+                f"the target {target.branch} does not exist on {via}, so the first landing creates "
+                f"it; if the name is a mistake, correct target in {PATH}"
+            )
         with self.step("git"):
             preflight.check_lander(lander.remote, self.connection, self.app.warning)
             state = "is offline" if target.trouble else "accepts this machine's login for pushes"
@@ -165,16 +227,8 @@ class _Run:
         if not (wrap or settings.value("sandbox")):
             self.add(Finding("sandbox", True, "off: commands run with your files and credentials"))
             return
-        agent = settings.text("agent")
-        self.sandbox = open_sandbox(
-            self.connection.home,
-            top,
-            wrap=wrap,
-            login=AGENTS[agent].login if agent else None,
-            words=settings.agent_words,
-        )
-        resources.callback(confinement.enforce, confinement.UNCONFINED)
-        resources.enter_context(confining(self.sandbox, top))
+        home = self.connection.home
+        self.sandbox = resources.enter_context(confined(home, self.repository, settings))
         for warning in differences(top):
             self.app.warning(warning)
         self.add(Finding("sandbox", True, f"commands run in {wrap}" if wrap else "it confines"))
@@ -200,18 +254,6 @@ class _Run:
             way = "through pull requests" if uses_pulls else "directly"
             self.add(Finding("forge", True, f"tasks land {way} on {protection.site}"))
 
-    @contextmanager
-    def _merger(self, lander: Lander, tip: str) -> Iterator[Merger]:
-        """Yield the lander's own worktree, or a temporary one while a lander uses that."""
-        with ExitStack() as held:
-            try:
-                held.enter_context(self.repository.lock(LANDING_LOCK, wait=False))
-                merger = held.enter_context(closing(lander.open_merger(0)))
-            except Busy:
-                worktree = held.enter_context(throwaway(self.repository, tip))
-                merger = evolve(lander.open_merger(0), worktree=worktree)
-            yield merger
-
     def _check(self, merger: Merger, target: Target) -> list[str]:
         if merger.check is None:
             found = "there is none, so tasks would land untested"
@@ -220,28 +262,63 @@ class _Run:
             return []
         place, began_s = f"{target.branch} ({target.tip[:8]})", self.connection.clock.now()
         self.app.note(printable(f"running the set-up command and the check on {place}…"))
-        run = merger.run_check(target.tip)
-        is_check = run.command == merger.check
-        if merger.setup and is_check:
+        for warning in copies.warnings(self.repository):
+            self.app.warning(warning)
+        local_files.learn_secrets(self.repository, copies.listed(self.repository))
+        with _showing(merger.shell):
+            run = merger.run_check(target.tip, is_cold=True)
+        took_s, worktree = self.connection.clock.now() - began_s, merger.worktree
+        name = {merger.shell.services.start: "start", merger.check: "check"}.get(run.command)
+        if merger.setup and name:
             self.add(Finding("setup", True, f"`{mask(merger.setup)}` succeeds"))
+        if (start := merger.shell.services.start) and name == "check":
+            self.add(Finding("start", True, f"`{mask(start)}` succeeds"))
+        versions = Ci.of(Files.of(self.repository.git, target.tip)).versions
+        for warning in diagnosis.other_versions(versions, merger.shell, worktree.folder):
+            self.app.warning(warning)
         if run.has_failed:
-            self._failed("check" if is_check else "setup", run, place)
+            self._failed(name or "setup", run, place, list(diagnosis.missing(worktree, run)))
+        changed, patterns = diagnosis.changed_files(worktree), by_products.patterns_in(worktree)
+        if self.survey and self.survey.added and (run.has_failed or changed):
+            failed = diagnosis.failed_additions(self.survey, merger, target.tip, self._say)
+            with _showing(merger.shell):
+                self.trial.failed += failed
+        if run.has_failed or self.trial.failed:
             return []
-        took_s = self.connection.clock.now() - began_s
-        self.add(
-            Finding("check", True, f"`{mask(run.command)}` passes on {place}, in {took_s:.0f} s")
-        )
-        if changed := merger.worktree.git.paths("diff", "--name-only", "--ignore-submodules"):
+        found = f"`{mask(run.command)}` passes on {place}, in {took_s:.0f} s"
+        self.add(Finding("check", True, found))
+        # Tests of broken code often hang, which also counts as noticing it.
+        hasty = evolve(merger.shell, timeout_s=2 * took_s + _SLACK_S)
+        self._doubt(evolve(merger, shell=hasty), target.tip, changed)
+        return patterns
+
+    def _doubt(self, merger: Merger, tip: str, changed: list[str]) -> None:
+        """Warn of what is wrong with a check that passes."""
+        if changed:
             self.app.warning(
                 f"the commands change {name_files(changed)}, which would land with each task; "
                 "commit that change, or use commands that leave the files alone"
             )
-        return by_products.patterns_in(merger.worktree)
+        for doubt in diagnosis.unnoticed_damage(merger, tip, self._say) if self.breaks else ():
+            self.trial.doubts.append(doubt)
+            self.app.warning(doubt)
 
-    def _failed(self, name: str, run: ShellResult, place: str) -> None:
+    def _say(self, text: str) -> None:
+        self.app.note(printable(text))
+
+    def _failed(self, name: str, run: ShellResult, place: str, causes: list[str]) -> None:
         lines = click.unstyle(run.output).strip().splitlines()
-        self.app.note(printable("\n".join(f"  | {line}" for line in lines[-_OUTPUT_LINES_MAX:])))
+        self.trial.output = last_lines("\n".join(lines), _OUTPUT_CHARACTERS_MAX)
         found, edit = f"`{mask(run.command)}` {run.ending} on {place}", f"correct {name} in {PATH}"
+        sandbox = self.sandbox
+        is_deaf = isinstance(sandbox, Srt) and sandbox.is_mac and not sandbox.allows_binding
+        if is_deaf and (name == "start" or diagnosis.CANNOT_LISTEN.search(run.output)):
+            self.trial.cannot_listen = True
+            causes.append(
+                "commands may not listen; allow it: git config mesh.allowLocalBinding true"
+            )
+        elif sandbox is not None and (port := diagnosis.hidden_port(run.output)):
+            causes.insert(0, port)
         if hosts := self._refusal():
             remedy = f"{hosts}; or add that to hosts in {PATH}"
         elif run.code is None:
@@ -256,10 +333,10 @@ class _Run:
                 remedy += f"; check that the version in {pin} is the one on PATH"
             if self.sandbox is not None:
                 remedy += (
-                    f"; if it passes unconfined, see what it lacks with `mesh sandbox -- sh -c "
-                    f"{shlex.quote(mask(run.command))}`, and allow that under [sandbox]"
+                    "; if it passes unconfined, see what it lacks with `mesh sandbox --as-check -- "
+                    "COMMAND`, and allow that under [sandbox]"
                 )
-        self.add(Finding(name, False, found, remedy))
+        self.add(Finding(name, False, found, "; otherwise, ".join((*causes, remedy))))
 
     def _refusal(self) -> str | None:
         """Return the remedy for the hosts that the current step was refused, if there are any."""
@@ -271,6 +348,20 @@ class _Run:
             f"the sandbox refused {', '.join(hosts)}; if that is the cause: git config --add "
             f"mesh.allowHost {shlex.quote(' '.join(hosts))}"
         )
+
+    def request(
+        self, lander: Lander, tip: str, send: Callable[[AgentDriver, Path, Seat, Shell], Report]
+    ) -> Report:
+        name, words = str(self.settings.text("agent")), self.settings.agent_words
+        program, *home = shlex.split(mesh_command(self.app))
+        server = (program, *(() if self.sandbox else home), "mcp")
+        model = next(iter(self.settings.entries(f"models.{name}.implement")), None)
+        driver = AgentDriver(AGENTS[name], Launch(model, server, arguments=words), Template(""))
+        session, process = self.connection.session, self.connection.process.text()
+        seat = Seat(session, process, linked_project() or "/")
+        with throwaway(self.repository, tip) as worktree:
+            local_files.copy_in(worktree)
+            return send(driver, worktree.folder, seat, lander.shell)
 
     def _agent(self, lander: Lander, tip: str) -> None:
         name, words = self.settings.text("agent"), self.settings.agent_words
@@ -285,15 +376,7 @@ class _Run:
         lack = self.sandbox.lack() if self.sandbox else None
         if self.sandbox is not None:
             self.sandbox.unlisted.clear()
-        program, *home = shlex.split(mesh_command(self.app))
-        server = (program, *(() if self.sandbox else home), "mcp")
-        model = next(iter(self.settings.entries(f"models.{name}.implement")), None)
-        driver = AgentDriver(AGENTS[name], Launch(model, server, arguments=words), Template(""))
-        session, process = self.connection.session, self.connection.process.text()
-        seat = confinement.Seat(session, process, linked_project() or "/")
-        with throwaway(self.repository, tip) as worktree:
-            local_files.copy_in(worktree)
-            report = try_agent(driver, worktree.folder, seat, lander.shell)
+        report = self.request(lander, tip, try_agent)
         if report.outcome is Outcome.DONE:
             found = (
                 f"{name} answers" if name in PROFILES else f"{words[0]} is there; it was not run"

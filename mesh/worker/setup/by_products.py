@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from mesh.worker.git import copies
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 
@@ -17,7 +18,7 @@ _ANYWHERE: Final = re.compile(r"(?:.*/)?(__pycache__|node_modules|\.venv)/")
 def patterns_in(worktree: Worktree) -> list[str]:
     """Return a pattern for each file or folder of *worktree* that git neither has nor ignores."""
     listing = ("--others", "--exclude-standard", "--directory", "--no-empty-directory")
-    paths = worktree.git.paths("ls-files", *listing)
+    paths = set(worktree.git.paths("ls-files", *listing)) - set(copies.listed(worktree.repository))
     # A pattern cannot hold a line break.
     return sorted({_pattern(path) for path in paths if path.isprintable()})
 

@@ -7,6 +7,7 @@ import re
 import tomllib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cache
 from typing import Any, Final
 
 from attrs import frozen
@@ -15,6 +16,7 @@ from mesh.worker.git.process import Git
 from mesh.worker.sandbox.hosts import Host
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 
+MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 _EXECUTABLE: Final = "100755"
 _LINK: Final = "120000"
 #: Follows a pattern that says where a file names a server. It skips a login.
@@ -68,12 +70,14 @@ class Files:
             head, _, text = found.output.partition("\n")
             return text if " blob " in head else ""
 
-        return cls(modes, read)
+        return cls(modes, cache(read))
 
     def __contains__(self, path: str) -> bool:
         return path in self.modes
 
     def below(self, folder: str) -> Files:
+        if not folder:
+            return self
         start = f"{folder}/"
         modes = {p.removeprefix(start): m for p, m in self.modes.items() if p.startswith(start)}
         return Files(modes, lambda path: self.read(start + path))

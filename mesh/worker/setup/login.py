@@ -1,4 +1,4 @@
-"""Trying a coding agent's login with one short request, confined as for a task."""
+"""One request to a coding agent, confined as for a task: a trial of its login, or a draft."""
 
 from __future__ import annotations
 
@@ -28,24 +28,32 @@ ANSWER_S_MAX: Final = 180
 class _Greeting:
     """A job that any answer completes."""
 
-    prompt: str = PROBE
+    prompt: str
 
     def read(self, answer: str) -> Report:
         return Report(Outcome.DONE if answer else Outcome.TASK_FAILED, answer or "no answer came")
 
 
-def try_agent(driver: AgentDriver, folder: Path, seat: Seat, shell: Shell) -> Report:
+def try_agent(
+    driver: AgentDriver,
+    folder: Path,
+    seat: Seat,
+    shell: Shell,
+    *,
+    prompt: str = PROBE,
+    limit_s: int = ANSWER_S_MAX,
+) -> Report:
     """
     Return the outcome of a request to the agent in *folder*; *shell* has the clock.
 
-    A custom agent could take any prompt for a task, so it is only looked for.
+    A custom agent could take any prompt for a task, so without a *prompt* it is only looked for.
     """
     profile, argv = driver.profile, driver.argv(folder)
-    if profile.read_event is None:
+    if profile.read_event is None and prompt == PROBE:
         script = 'command -v "$1" || { echo "$1 is not visible to the agent"; exit 1; } >&2'
         argv = ("/bin/sh", "-c", script, "sh", shutil.which(argv[0]) or argv[0])
-    command = Command(argv, profile.encode(PROBE))
-    run = AgentRun(command, profile, {}, job=_Greeting(), clock=shell.clock.now)
+    command = Command(argv, profile.encode(prompt))
+    run = AgentRun(command, profile, {}, job=_Greeting(prompt), clock=shell.clock.now)
     endings: list[Report] = []
 
     def on_output(stream: Stream, text: str) -> None:
@@ -56,7 +64,7 @@ def try_agent(driver: AgentDriver, folder: Path, seat: Seat, shell: Shell) -> Re
 
     unset = {*REDIRECTING, *declined(profile, folder)}
     inherited = {name: value for name, value in os.environ.items() if name not in unset}
-    deadline_s, marker = shell.clock.now() + ANSWER_S_MAX, seat.session
+    deadline_s, marker = shell.clock.now() + limit_s, seat.session
     with closing(Watchdog()) as watchdog, confinement.current().cell(folder, seat) as cell:
         words, variables = cell.command(argv, {**inherited, "MESH_SESSION": seat.session})
         process = SupervisedProcess(
@@ -72,7 +80,7 @@ def try_agent(driver: AgentDriver, folder: Path, seat: Seat, shell: Shell) -> Re
             while not (process.wait() or endings or shell.stopping.is_set()):
                 on_output("stdout", "")
                 if shell.clock.now() > deadline_s:
-                    endings.append(Report(Outcome.TASK_FAILED, f"no answer in {ANSWER_S_MAX} s"))
+                    endings.append(Report(Outcome.TASK_FAILED, f"no answer in {limit_s} s"))
         finally:
             code = cell.exit_code(process.terminate())
     return endings[0] if endings else run.finish(code)

@@ -14,14 +14,8 @@ from attrs import evolve
 from mesh.core.errors import Precondition
 from mesh.worker.sandbox.registries import SETS, registries_in
 from mesh.worker.setup import javascript, python
-from mesh.worker.setup.files import Files, Proposal, host_set
-
-#: Folders whose projects are not the product.
-_ASIDE: Final = re.compile(
-    r"[._-].*|docs?|documentation|website|site|(ex|s)amples?|demos?|tests?|e2e|fixtures|fuzz"
-    r"|bench(es|marks?)?|vendor|third[_-]?party|external|deps|node_modules|scripts|tools|templates?"
-)
-_MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
+from mesh.worker.setup.files import MAKEFILES, Files, Proposal, host_set
+from mesh.worker.setup.parts import ASIDE
 
 
 def propose(files: Files) -> Proposal:
@@ -33,19 +27,19 @@ def propose(files: Files) -> Proposal:
     """
     found = _languages(files)
     if tested := [part for part in found if part.check]:
-        return _joined(tested)
+        return joined(tested)
     make = _make(files)
     folders = sorted({path.partition("/")[0] for path in files.modes if "/" in path})
     nested = [
-        _inside(folder, part)
+        inside(folder, part)
         for folder in folders
-        if folder.isprintable() and not _ASIDE.fullmatch(folder.lower())
+        if folder.isprintable() and not ASIDE.fullmatch(folder.lower())
         for part in _languages(files.below(folder))
         if part.check
     ]
     if make is not None and not make.notes:
-        return _joined([*found, *(evolve(part, check=()) for part in nested), make])
-    return _joined(nested or [*found, *filter(None, [make])])
+        return joined([*found, *(evolve(part, check=()) for part in nested), make])
+    return joined(nested or [*found, *filter(None, [make])])
 
 
 def without_covered_hosts(hosts: Sequence[str]) -> list[str]:
@@ -59,11 +53,10 @@ def without_covered_hosts(hosts: Sequence[str]) -> list[str]:
 
 
 def _languages(files: Files) -> list[Proposal]:
-    readers = (python.propose, javascript.propose, _cargo, _go, _java)
-    return [found for read in readers if (found := read(files)) is not None]
+    return [found for read in READERS.values() if (found := read(files)) is not None]
 
 
-def _joined(parts: Sequence[Proposal]) -> Proposal:
+def joined(parts: Sequence[Proposal]) -> Proposal:
     def once(lists: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
         return tuple(dict.fromkeys(item for items in lists for item in items))
 
@@ -76,11 +69,11 @@ def _joined(parts: Sequence[Proposal]) -> Proposal:
     )
 
 
-def _inside(folder: str, part: Proposal) -> Proposal:
+def inside(folder: str, part: Proposal) -> Proposal:
     def moved(commands: tuple[str, ...]) -> tuple[str, ...]:
         return (f"(cd {shlex.quote(folder)} && {' && '.join(commands)})",) if commands else ()
 
-    return evolve(part, setup=moved(part.setup), check=moved(part.check))
+    return evolve(part, setup=moved(part.setup), check=moved(part.check)) if folder else part
 
 
 def _cargo(files: Files) -> Proposal | None:
@@ -139,6 +132,14 @@ def _java(files: Files) -> Proposal | None:
     return Proposal((tool,), (), (check,), tuple(hosts))
 
 
+def _cmake(files: Files) -> Proposal | None:
+    text = files.text("CMakeLists.txt").lower()
+    if not ("project" in text and re.search(r"enable_testing|include *\( *ctest", text)):
+        return None
+    test = "ctest --test-dir build --output-on-failure --no-tests=error"
+    return Proposal(("CMake",), (), ("cmake -S . -B build", "cmake --build build", test))
+
+
 def _wrapper(files: Files, script: str, *needs: str) -> str | None:
     """Return the command for a build tool's wrapper, unless it is incomplete or has CRLF."""
     if not all(name in files for name in (script, *needs)) or "\r\n" in files.text(script):
@@ -147,7 +148,7 @@ def _wrapper(files: Files, script: str, *needs: str) -> str | None:
 
 
 def _make(files: Files) -> Proposal | None:
-    if (name := next((name for name in _MAKEFILES if name in files), None)) is None:
+    if (name := next((name for name in MAKEFILES if name in files), None)) is None:
         return None
     rules = re.findall(r"(?m)^([\w./ -]+?) *::?(?![:=])", files.text(name))
     targets = {target for rule in rules for target in rule.split()}
@@ -156,3 +157,14 @@ def _make(files: Files) -> Proposal | None:
     return Proposal(
         ("make",), (), ("make",), (), (f"{name} has no test target: `make` only builds",)
     )
+
+
+#: By the languages of `parts`.
+READERS: Final = {
+    "Python": python.propose,
+    "JavaScript": javascript.propose,
+    "Rust": _cargo,
+    "Go": _go,
+    "Java": _java,
+    "C": _cmake,
+}

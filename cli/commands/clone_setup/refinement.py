@@ -1,0 +1,192 @@
+"""Improving the settings after a trial run: allowances, failed additions and drafts."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from textwrap import indent
+from typing import Final
+
+import tomlkit
+from attrs import define
+
+from cli.app import App, printable
+from cli.commands.clone_setup.plan import Plan, commands_of
+from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
+from cli.output.diagnostics import Finding, as_text
+from mesh.core.errors import LocalError, MeshError
+from mesh.worker.project import acceptance
+from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render
+from mesh.worker.project.setting import as_git
+from mesh.worker.project.table import SETTINGS
+from mesh.worker.protocols import Outcome
+from mesh.worker.setup import by_products, draft
+from mesh.worker.setup.files import Files
+from mesh.worker.setup.survey import Survey
+from mesh.worker.shell import mask
+
+_HOSTS: Final = "sandbox.hosts"
+#: The failures that other commands could remove.
+_OF_COMMANDS: Final = frozenset({"setup", "start", "check", "ignored"})
+_BINDING: Final = "let commands listen on local ports? They can then reach all of this Mac's ports"
+
+
+def write_file(plan: Plan, text: str) -> None:
+    path = plan.repository.top / PATH
+    try:
+        path.parent.mkdir(exist_ok=True)
+        new = path.with_suffix(".new")
+        # The repository may have a link of that name.
+        new.unlink(missing_ok=True)
+        new.write_text(text, encoding="utf-8")
+        new.replace(path)
+    except OSError as error:
+        raise LocalError(
+            f"{path} cannot be written: {error.strerror}",
+            hint="remove the cause, and run `mesh setup` again",
+        ) from None
+
+
+@define
+class Refinement:
+    """Runs trials of a plan that has been applied. With *breaks*, they also break files."""
+
+    app: App
+    plan: Plan
+    ask: Callable[[str], bool]
+    is_confirmed: bool
+    breaks: bool
+
+    def run(self, *, drafts: bool) -> Trial:
+        trial, survey = self._try(), self.plan.survey
+        has_gap = trial.failures or trial.doubts or (self.breaks and survey and survey.has_gap)
+        if not trial.failures <= _OF_COMMANDS or not (drafts or has_gap):
+            return trial
+        if trial.failures and (drafts or self._has_person):
+            self._say(as_text(finding for finding in trial.findings if not finding.ok))
+        question = f"have the agent draft better settings, in up to {draft.ROUNDS_MAX} runs?"
+        if drafts or (self._has_person and self.ask(question)):
+            return self._draft(trial)
+        self._say("the agent can draft what is missing: mesh setup --draft")
+        return trial
+
+    @property
+    def _has_person(self) -> bool:
+        return sys.stdin.isatty() and not self.is_confirmed
+
+    def _agrees(self, question: str) -> bool:
+        return self.is_confirmed or (sys.stdin.isatty() and self.ask(question))
+
+    def _say(self, text: str) -> None:
+        self.app.note(printable(text))
+
+    def _try(self) -> Trial:
+        """Run the trial, and again after each allowance and without the additions that fail."""
+        while True:
+            survey = self.plan.survey
+            trial = run_trial(self.app, self._may_ignore, survey, breaks=self.breaks)
+            # A script cannot judge what the repository's own code has asked for.
+            offered = trial.refused if self._has_person else ()
+            if hosts := [h for h in offered if self.ask(f"the sandbox refused {h}; allow it?")]:
+                self._allow(hosts)
+            elif trial.cannot_listen and self._has_person and self.ask(_BINDING):
+                self.plan.repository.git(
+                    "config", SETTINGS["sandbox.local-binding"].git_key, "true"
+                )
+            elif survey and trial.failed:
+                for addition, reason in trial.failed:
+                    survey.drop(addition, reason)
+                    self.app.warning(f"{addition.name} is left out of the check: it {reason}")
+                self._adopt(commands_of(survey), ("setup", "check"))
+            else:
+                return trial
+            # The next run may have the same things to say.
+            self.app.warned.clear()
+
+    def _may_ignore(self, patterns: Sequence[str]) -> bool:
+        self._say(f"the commands create files that would land with each task: {' '.join(patterns)}")
+        if is_agreed := self._agrees("have git ignore them in this clone (.git/info/exclude)?"):
+            by_products.ignore(self.plan.repository, patterns)
+            self._say("✓ added them to .git/info/exclude")
+        return is_agreed
+
+    def _allow(self, hosts: Sequence[str]) -> None:
+        """Add *hosts* to a file that is as it was generated, and otherwise only to this clone."""
+        plan = self.plan
+        if plan.is_generated:
+            self._adopt({_HOSTS: (*as_git(plan.values.get(_HOSTS, ())), *hosts)}, [_HOSTS])
+            self._say(f"✓ added to hosts in {PATH}")
+            return
+        for host in hosts:
+            plan.repository.git("config", "--local", "--add", SETTINGS[_HOSTS].git_key, host)
+        self._say(f"✓ allowed in this clone; for all machines, add it to hosts in {PATH}")
+
+    def _adopt(self, new: Values, names: Sequence[str]) -> None:
+        """Replace the settings *names* with *new*, also in the checkout's file if it is in use."""
+        plan = self.plan
+        values = {**{name: it for name, it in plan.values.items() if name not in names}, **new}
+        if plan.is_generated:
+            write_file(plan, render(values))
+        elif plan.data is not None:
+            # A person's comments stay, and so does what `--yes` has not accepted.
+            document = tomlkit.parse(decode(plan.data, PATH))
+            for name in set(names).intersection(document).difference(new):
+                del document[name]
+            document.update(tomlkit.parse(render(new)).unwrap())
+            write_file(plan, text := tomlkit.dumps(document))
+            plan.data, plan.is_own_file = text.encode(), True
+        plan.values = values
+        acceptance.accept(plan.repository, values, commit=plan.target.tip)
+
+    def _draft(self, trial: Trial) -> Trial:
+        plan, mistake = self.plan, ""
+        survey = plan.survey or Survey.of(Files.of(plan.repository.git, plan.target.tip))
+        before, has_passed = plan.values, not trial.failures
+        for number in range(1, draft.ROUNDS_MAX + 1):
+            self._say(f"the agent is writing draft {number}; this may take minutes…")
+            facts = (*survey.notes(), as_text(trial.findings), *trial.doubts, trial.output, mistake)
+            try:
+                values, mistake = self._request(draft.prompt(plan.values, facts)), ""
+            except InvalidFile as error:
+                self._say(mistake := f"{error.message} — {error.hint}")
+                continue
+            except MeshError as error:
+                mistake = error.message
+                break
+            if not self._agrees("use this draft, and run its commands?"):
+                break
+            # A draft that forgets the tests' patterns must not switch their protection off.
+            self._adopt(values, [name for name in draft.KEYS if name != "tests"])
+            plan.survey, self.breaks = None, True
+            self.app.warned.clear()
+            if not (trial := self._try()).failures:
+                return trial
+        if has_passed and trial.failures:
+            self._adopt({name: before[name] for name in draft.KEYS if name in before}, draft.KEYS)
+            trial, mistake = Trial(), "no draft has passed, so the earlier settings stay"
+        if mistake:
+            trial.findings.append(Finding("draft", False, mistake, f"repeat it, or edit {PATH}"))
+        return trial
+
+    def _request(self, prompt: str) -> Values:
+        """Get a draft and show it. Raises InvalidFile for a mistake in it, or MeshError."""
+        report = ask_agent(self.app, prompt)
+        if report.outcome is not Outcome.DONE:
+            raise LocalError(f"the agent gave no draft: {mask(report.text)}")
+        values, refused, remarks = draft.read(mask(report.text))
+        self._say(f"{remarks}\n\nthe agent's draft:\n\n{indent(render(values), '    ')}".lstrip())
+        if refused:
+            self.app.warning(f"a draft cannot set {', '.join(refused)}; that part is ignored")
+        return values
+
+
+def warn_of_older_members(app: App, values: Values) -> None:
+    """Name the members whose `mesh setup` refuses the file, and whose landers ignore its keys."""
+    if keys := ", ".join(name for name in ("start", "env", "tests") if name in values):
+        with suppress(MeshError):
+            for member in app.call("upgrade", {"check": True})["members"]:
+                if re.match(r"0\.[0-4]\.", version := member["version"] or ""):
+                    text = f"{member['name']} runs {version}, which cannot use {keys} in {PATH}"
+                    app.warning(f"{text}; upgrade it")

@@ -1,0 +1,163 @@
+"""What a proposal takes from CI, scripts and further parts, and what it names as left out."""
+
+import json
+import subprocess
+from random import Random
+
+import pytest
+
+from mesh.worker.project.file import InvalidFile, parse, render
+from mesh.worker.setup import diagnosis, draft
+from mesh.worker.setup.files import Files
+from mesh.worker.setup.parts import patterns_of_tests, sources
+from mesh.worker.setup.survey import Survey
+from tests.mesh.worker.setup.test_proposal import PYTEST, package
+
+CI = ".github/workflows/ci.yml"
+CTEST = "ctest --test-dir build --output-on-failure --no-tests=error"
+GO = {"go.mod": ""}
+
+
+def files(texts):
+    return Files(dict.fromkeys(texts, "100644"), texts.get)
+
+
+def workflow(*steps, on="push", **job):
+    listed = [{"run": step} if isinstance(step, str) else step for step in steps]
+    return {CI: json.dumps({"on": on, "jobs": {"ci": {**job, "steps": listed}}})}
+
+
+WEB = {"web/package.json": package(scripts={"lint": "eslint"})["package.json"]}
+TAKEN = [
+    ({"Makefile": "test:\nlint:", **workflow("make lint\nmake test")}, "make test && make lint"),
+    ({**GO, **WEB}, "go test ./... && (cd web && npm test) && (cd web && npm run lint)"),
+    ({**GO, "api/v2/go.mod": ""}, "go test ./... && (cd api/v2 && go test ./...)"),
+    ({**GO, **workflow("go test -race \\\n ./... # all")}, "go test -race ./..."),
+    ({**GO, **workflow("go test ./a")}, "go test ./... && go test ./a"),
+    (
+        {**GO, "a/b.go": "", **workflow("(cd a && go vet)\ngo build")},
+        "go test ./... && (cd a && go vet) && go build",
+    ),
+    (package("npm run lint && jest", {"lint": "eslint"}), "npm test"),
+    (
+        {**PYTEST, "pyproject.toml": "[tool.uv]", **workflow("uv run pytest -q", "mypy .")},
+        "uv run pytest -q && uv run --no-sync mypy .",
+    ),
+    (
+        {**GO, ".gitlab-ci.yml": "\ufeff.a: &a\r\n  - go vet\r\nb:\r\n  script:\r\n  - *a\r\n"},
+        "go test ./... && go vet",
+    ),
+    (
+        {"CMakeLists.txt": "project(a C)\nenable_testing()", "Makefile": "test:"},
+        f"cmake -S . -B build && cmake --build build && {CTEST}",
+    ),
+]
+LEFT_OUT = [
+    (workflow({"run": "go vet", "env": {"A": "${{ secrets.A }}"}}), "go vet"),
+    (workflow("go vet", env={"A": "${{ secrets.A }}"}), "go vet"),
+    (workflow("go vet", environment="production"), "go vet"),
+    (workflow("go vet ${{ matrix.flags }}"), "go vet"),
+    (workflow("go vet || true"), "go vet"),
+    (workflow("if true; then\ngo vet\nfi"), "go vet"),
+    (workflow("cd ../other\ngo vet"), "go vet"),
+    (workflow("go vet", on={"push": {"tags": ["v*"]}}), "ci.yml"),
+    (workflow("./mvnw verify deploy"), "deploy"),
+    (workflow("ruff check --fix"), "ruff"),
+    (workflow({"uses": "some/lint@v1"}), "some/lint"),
+    ({**workflow("make verify"), "Makefile": "verify: b\nb:\n\ttwine upload"}, "make verify"),
+    (package(None, {"lint": "eslint", "postlint": "npm publish"}), "npm run lint"),
+    ({**workflow("sh ci/test.sh"), "ci/test.sh": "curl -u $API_TOKEN a"}, "ci/test.sh"),
+    ({CI: "a: [", "Jenkinsfile": ""}, "Jenkinsfile, ci.yml"),
+    (
+        {CI: "a0: &a0 1\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for n in range(40))},
+        "ci",
+    ),
+    (workflow("go test ./...", env={"SKIP_DB": 1}), "SKIP_DB"),
+    ({"shop/Gemfile": ""}, "shop/ (Ruby)"),
+    ({"examples/a/go.mod": ""}, "examples/"),
+]
+
+
+@pytest.mark.parametrize(("texts", "check"), TAKEN)
+def test_plain_steps_and_further_parts_are_taken(texts, check):
+    survey = Survey.of(files(texts))
+    assert (" && ".join(survey.proposal.check), survey.has_gap) == (check, False)
+
+
+@pytest.mark.parametrize(("texts", "name"), LEFT_OUT)
+def test_anything_else_is_named_and_not_taken(texts, name):
+    survey = Survey.of(files({**GO, **texts}))
+    assert survey.proposal.check == ("go test ./...",)
+    assert name in "\n".join(survey.notes())
+
+
+def test_a_dropped_step_brings_back_what_it_replaced():
+    survey = Survey.of(files({**GO, **workflow("go test -race ./...")}))
+    survey.drop(survey.added[0], "fails here")
+    assert survey.proposal.check == ("go test ./...",) and "-race" in "".join(survey.notes())
+
+
+def test_versions_follow_the_matrix():
+    text = """
+    on: [push]
+    jobs:
+      a:
+        strategy: {matrix: {python: [3.10], go: [22], include: [{python: 3.13}]}}
+        steps:
+          - uses: actions/setup-python@v5
+            with: {python-version: "${{ matrix.python }}", go-version: "1.${{ matrix.go }}.x"}
+    """
+    assert Survey.of(files({CI: text})).ci.versions == {"python": {"3.10", "3.13"}, "go": {"1.22"}}
+
+
+def test_test_files_are_told_from_sources():
+    names = "go.mod a.go a_test.go b/testdata/x tests/test_a.py scripts/test web/package.json"
+    tree = files(dict.fromkeys(f"{names} web/a.ts web/a.spec.ts web/a.snap web/a.d.ts".split(), ""))
+    patterns = ("tests/**", "b/testdata/**", "*_test.go", "*.spec.*", "*.snap")
+    assert (patterns_of_tests(tree), sorted(sources(tree))) == (patterns, [["a.go"], ["web/a.ts"]])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_any_workflow_gives_valid_commands(seed):
+    random, commands = Random(seed), ["true"]
+    words = [*"'\"()|;$`\\#\n\x1b\u202e", "&&", "cd", "a", "A=", "uv run -", *["go vet"] * 9]
+    keys = ["run", "uses", "with", "env", "steps", "go-version", "services", "working-directory"]
+
+    def value(depth):
+        if depth == 0 or random.random() < 0.3:
+            return random.choice(["", " "]).join(random.choices(words, k=random.randrange(5)))
+        inner = {random.choice(keys): value(depth - 1) for _ in range(3)}
+        return random.choice([inner, [*inner.values()]])
+
+    for _ in range(60):
+        text = workflow(
+            value(0), f"go vet {value(0)}", value(2), strategy=value(2), services=value(1)
+        )[CI]
+        other = {".gitlab-ci.yml": json.dumps(value(3)), ".gitea/workflows/a.yml": text[:-9]}
+        check = " && ".join(Survey.of(files({**GO, **other, CI: text})).proposal.check)
+        commands.append(parse(render({"check": check}))["check"])
+    assert len(set(commands)) > 3
+    subprocess.run(["sh", "-nc", "\n".join(commands)], check=True)
+
+
+def test_a_draft_gains_no_allowance():
+    text = 'check = "a"\ncopy = [".env"]\n[env]\nA = 1\n[sandbox]\nhosts = ["a.example"]'
+    answer = f'```toml\ncheck = "old"\n```\nBetter:\r\n```toml\r\n{text}\r\n```\r\nNo e2e.'
+    values = {"check": "a", "env": ("A=1",)}
+    assert draft.read(answer) == (values, ["copy", "sandbox.hosts"], "No e2e.")
+    for wrong in ("I cannot.", 'setup = "a"', 'check = "a"\nsandbox = false'):
+        with pytest.raises(InvalidFile):
+            draft.read(wrong)
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        'connection to server at "localhost" (127.0.0.1), port 5432 failed: Connection refused',
+        'connection to server on socket "/var/run/postgresql/.s.PGSQL.5432" failed',
+        "Error: connect ECONNREFUSED ::1:5432",
+        "dial tcp [::1]:5432: connect: connection refused",
+    ],
+)
+def test_a_hidden_port_is_named(output):
+    assert "localhost:5432" in diagnosis.hidden_port(output)
