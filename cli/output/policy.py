@@ -129,17 +129,36 @@ def budget_line(budget: Mapping[str, Any]) -> str:
         if limits[unit] is not None
     ]
     if limits["cost_usd"] is not None:
-        cost = f"{_usd(used['cost_usd'])} of {_usd(limits['cost_usd'])}"
+        cost = f"{_cost(used['cost_usd'], budget)} of {_usd(limits['cost_usd'])}"
         parts.append(cost + _unpriced(budget["unpriced_runs"]))
     period = f"in the last {span(budget['period_s'])}" if budget["period_s"] else "in total"
     state = "" if budget["state"] == "ok" else f" ({budget['state']})"
-    return f"{budget['percent']} % used: {', '.join(parts)} {period}{state}"
+    kind = ", hard limit" if budget.get("hard") else ""
+    line = f"{budget['percent']} % used: {', '.join(parts)} {period}{kind}{state}"
+    return "\n    ".join([line, *map(_share_line, budget.get("out_of_reach", ()))])
+
+
+def _share_line(share: Mapping[str, Any]) -> str:
+    amounts = {unit: amount for unit, amount in share["amounts"].items() if amount is not None}
+    parts = (_usd(n) if unit == "cost_usd" else f"{n:,} {unit}" for unit, n in amounts.items())
+    return one_line(
+        f"{', '.join(parts)} set aside for {share['name']}, which is out of reach → {share['hint']}"
+    )
+
+
+def _cost(reported: float | None, document: Mapping[str, Any]) -> str:
+    cost = document.get("estimated_cost_usd", reported)
+    return _usd(cost) if cost == reported else f"an estimated {_usd(cost)}"
 
 
 def usage_line(usage: Mapping[str, Any]) -> str:
     """Format agents' resource usage, such as `3 runs, 4m 10s, 52,000 tokens, $0.31`."""
     runs = f"{usage['runs']:,} run{'' if usage['runs'] == 1 else 's'}"
-    unpriced = "" if usage["cost_usd"] is None else _unpriced(usage["unpriced_runs"])
+    unpriced = (
+        ""
+        if usage["cost_usd"] is None or "estimated_cost_usd" in usage
+        else _unpriced(usage["unpriced_runs"])
+    )
     return f"{runs}, {_amounts(usage)}{unpriced}"
 
 
@@ -147,8 +166,8 @@ def _amounts(usage: Mapping[str, Any]) -> str:
     parts = [span(round(usage["seconds"]))]
     if usage["tokens"] is not None:
         parts.append(f"{usage['tokens']:,} tokens")
-    if usage["cost_usd"] is not None:
-        parts.append(_usd(usage["cost_usd"]))
+    if usage["cost_usd"] is not None or "estimated_cost_usd" in usage:
+        parts.append(_cost(usage["cost_usd"], usage))
     return ", ".join(parts)
 
 

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.output.policy import usage_line
+from cli.output.policy import budget_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import cause_lines, fitted, flag_texts, plain, queues, task_lines
 from cli.output.tree import list_
@@ -62,6 +62,8 @@ def report(data: dict[str, Any]) -> str:
     if data.get("usage", {}).get("runs"):
         lines += [f"usage{when}: {usage_line(data['usage'])}"]
         lines += _models(data.get("models", []))
+    for budget in data.get("hard_budgets", ()):
+        lines += f"budget of {plain(budget['of']['title'])}: {budget_line(budget)}".split("\n")
     lines += _contributions(work["by"])
     stages = ", ".join(f"{count:,} {or_dash(stage)}" for stage, count in counts.items())
     lines += [f"stages now: {stages}"] if counts.keys() - {"done"} else []

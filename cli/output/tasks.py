@@ -274,7 +274,24 @@ def review(data: list[dict[str, Any]] | dict[str, Any]) -> str:
     return "\n".join([*lines, f"decide: mesh review {short(item)} --approve, or --reject TEXT"])
 
 
+_GOES_ON: Final = {
+    "unreached": "its machine has not been reached",
+    "older_worker": "its machine runs an older version; stop its worker there",
+    "exclusive": "exclusive tasks finish",
+    "no_worker": "no worker runs it",
+}
+
+
 def pause(data: dict[str, Any]) -> str:
+    if "stopping" in data:
+        lines = [f"stopping: {data['stopping']}; the work is kept for: mesh resume {short(data)}"]
+        lines += (
+            f"goes on: {short(it)}  {it['title']}, by {it['by']}: {_GOES_ON[it['reason']]}"
+            for it in data["continuing"]
+        )
+        if names := ", ".join(it["name"] or it["node_id"][:8] for it in data["unreached"]):
+            lines.append(f"not reached, so work may go on until they hear of it: {names}")
+        return "\n  ".join([confirmation("paused", data), *map(one_line, lines)])
     running = f"\n  still running: {data['running']}" if data["running"] else ""
     return confirmation("paused", data) + running
 

@@ -46,6 +46,7 @@ def services(
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
     from mesh.features.tasks import claim_reaper, delegation, reconciler  # noqa: PLC0415 - as above
+    from mesh.features.tasks.metering import keep_metering  # noqa: PLC0415 - as above
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     def setting(name: str, default: Any = "") -> Any:
@@ -57,6 +58,7 @@ def services(
         "sessions": partial(claim_reaper.run_reaper, node),
         "landers": partial(presence.watch_landers, node),
         "reconciler": partial(reconciler.run_reconciler, node),
+        "metering": partial(keep_metering, node),
         "state": partial(snapshots.save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
         "logs": partial(log_publisher.publish_logs, node),

@@ -202,6 +202,17 @@ class Idle:
     agents: int
 
 
+#: A run's task and attempt, and the tokens and millionths of a dollar that it has used so far.
+RunTotal = tuple[WorknodeId, int, int, int]
+
+
+@frozen
+class Metered:
+    """All of this node's running totals, to be gossiped."""
+
+    runs: tuple[RunTotal, ...]
+
+
 @frozen
 class Confirm:
     """A request that waits, briefly, until the connected peers have seen this node's claims."""
@@ -346,6 +357,7 @@ Requested = (
     | Seal
     | Leave
     | Idle
+    | Metered
     | Confirm
     | Decide
     | DecideValue

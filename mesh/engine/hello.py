@@ -55,6 +55,7 @@ from mesh.replica.state.rejections import describe_rejection
 from mesh.replica.write.grants import revoked_by
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.swarm.meters import FEATURE_METERS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.packs import FEATURE_PACKS
@@ -71,6 +72,7 @@ FEATURES: Final = (
     | FEATURE_PACKS
     | FEATURE_CONFIRM
     | FEATURE_PROGRESS
+    | FEATURE_METERS
 )
 #: Size of the stored ticket chain, which has at most nine entries.
 _CHAIN_BYTES_MAX: Final = 64 * 1024

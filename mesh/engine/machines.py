@@ -21,7 +21,17 @@ from mesh.consensus.messages import ChangeRequest, ClaimRequest, HandoverRequest
 from mesh.consensus.registers import check_change
 from mesh.consensus.voting import Voting
 from mesh.core.effects import Effect
-from mesh.core.inputs import Confirm, Decide, DecideValue, FileInput, Idle, Leave, Now, PassOn
+from mesh.core.inputs import (
+    Confirm,
+    Decide,
+    DecideValue,
+    FileInput,
+    Idle,
+    Leave,
+    Metered,
+    Now,
+    PassOn,
+)
 from mesh.core.ports import LinkMachine, LogReader, Peer
 from mesh.engine.hello import EngineConfig, is_member
 from mesh.engine.peer_exchange import PeerExchange
@@ -35,6 +45,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.rights import would_be_valid
 from mesh.swarm.confirmations import Confirmations
 from mesh.swarm.heartbeats import FEATURE_BEATS, Beats
+from mesh.swarm.meters import Meters
 from mesh.swarm.progress import Progress
 from mesh.transfer.machine import FileTransfer
 from mesh.worknode.levels import latest_index, level_of
@@ -55,6 +66,7 @@ class Machines:
     bootstrap_sender: BootstrapSender
     files: FileTransfer
     confirmations: Confirmations
+    meters: Meters
     _by_type: dict[type, LinkMachine] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -111,17 +123,14 @@ class Machines:
         confirmations = Confirmations(replica.port, beats, encode_message)
         progress = Progress(beats, lambda: replica.store, replica.pending, encode_message)
         machines = (peer_exchange, *chosen, beats, bootstrap_sender, backfill, voting, files)
-        return cls(
-            (*machines, confirmations, progress),
-            beats,
-            voting,
-            bootstrap_sender,
-            files,
-            confirmations,
-        )
+        meters = Meters(beats, encode_message)
+        named = beats, voting, bootstrap_sender, files, confirmations, meters
+        return cls((*machines, confirmations, progress, meters), *named)
 
     def handle_local(
-        self, item: Idle | Confirm | Leave | Decide | DecideValue | PassOn | FileInput, now: Now
+        self,
+        item: Idle | Metered | Confirm | Leave | Decide | DecideValue | PassOn | FileInput,
+        now: Now,
     ) -> list[Effect]:
         """Route a local request to its state machine."""
         if isinstance(item, FileInput):
@@ -129,6 +138,8 @@ class Machines:
         match item:
             case Idle():
                 return self.beats.set_idle(item)
+            case Metered():
+                return self.meters.set_own(item, now)
             case Confirm():
                 dials = [dial for key in item.peers for dial in self.voting.pin_link(key, now)]
                 return dials + self.confirmations.confirm(item, now)

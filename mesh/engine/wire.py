@@ -78,6 +78,7 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
+from mesh.swarm.meters import Totals, read_totals
 from mesh.swarm.progress import Report, read_report
 from mesh.swarm.relays import Relay, read_relay
 from mesh.transfer.messages import (
@@ -105,6 +106,7 @@ Message = (
     | Written
     | Seen
     | Report
+    | Totals
 )
 
 
@@ -409,12 +411,13 @@ _TABLE: Final[
     (32, Written, _plain, read_written),
     (33, Seen, _plain, read_seen),
     (34, Report, _plain, read_report),
+    (35, Totals, _plain, read_totals),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}
 _READERS: Final = {tag: read for tag, _, _, read in _TABLE}
 #: Messages that are broadcast to all members, and that no sender waits for.
-_BROADCAST_TAGS: Final = frozenset(bytes([TAGS[cls]]) for cls in (Push, Have, Beat, Report))
+_BROADCAST_TAGS: Final = frozenset(bytes([TAGS[cls]]) for cls in (Push, Have, Beat, Report, Totals))
 
 
 def is_broadcast(data: bytes) -> bool:

@@ -30,7 +30,9 @@ from mesh.core.inputs import (
     Input,
     IssueGrant,
     Leave,
+    Metered,
     Now,
+    RunTotal,
     Seal,
     Submit,
     SyncNow,
@@ -56,6 +58,7 @@ from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
 from mesh.swarm.heartbeats import Beats
+from mesh.swarm.meters import Meters
 from mesh.swarm.regions import IdleAgents
 from mesh.transport import tcp
 from mesh.transport.discovery import Request
@@ -363,6 +366,16 @@ class Node:
     def voting(self, voters: tuple[NodeKey, ...]) -> Group | None:
         """Return this node's state in the Raft group of the nodes *voters*; None if not loaded."""
         return self._parts.driver.engine.machines.voting.groups.get(voters)
+
+    @property
+    def meters(self) -> Meters:
+        """The running totals of the peers; for reading only, like `beats`."""
+        return self._parts.driver.engine.machines.meters
+
+    async def metered(self, runs: tuple[RunTotal, ...]) -> None:
+        """Set the running totals that this node gossips."""
+        if runs != self.meters.own:
+            await self._parts.driver.inbox.put(Metered(runs))
 
     async def idle(self, agents: int) -> None:
         """Set the number of local agents waiting for work, which heartbeats report to peers."""

@@ -1334,6 +1334,7 @@ class UsageRecordArgs(TypedDict):
     no_verdict: bool
     overage: bool
     partial: bool
+    priced_tokens: int | None
     attempt: int | None
 
 
@@ -1417,6 +1418,7 @@ class WhyArgs(TypedDict):
 
 class WorkerAbandonArgs(TypedDict):
     node: str
+    stopped: str | None
 
 
 class WorkerClaimArgs(TypedDict):
@@ -1464,6 +1466,27 @@ class WorkerFinishArgs(TypedDict):
 class WorkerInstructionsArgs(TypedDict):
     node: str
     trust: tuple[str, ...]
+
+
+class WorkerLeaveArgs(TypedDict):
+    pass
+
+
+class WorkerMeterArgs(TypedDict):
+    node: str
+    input_tokens: int | None
+    cached_tokens: int | None
+    output_tokens: int | None
+    cost: float | None
+    seconds: float | None
+    agent: str | None
+    agent_session: str | None
+    model: str | None
+    no_verdict: bool
+    overage: bool
+    partial: bool
+    priced_tokens: int | None
+    attempt: int | None
 
 
 class WorkerNoteArgs(TypedDict):

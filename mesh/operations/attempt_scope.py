@@ -37,12 +37,18 @@ _MEMORY_FOLDER: Final = "memory"
 _READS: Final = frozenset({"mcp", "hook", "watch"})
 _UPLOADS: Final = frozenset({"file_upload", "file_send"})
 #: Operations whose `node` must be the task itself.
-_ON_TASK: Final = _UPLOADS | {"claim", "progress", "done", "fail", "release", "ask", "gate_check"}
+_ON_TASK: Final = (
+    _UPLOADS
+    | {"claim", "progress", "done", "fail", "release", "ask", "gate_check"}
+    | {"usage_record"}
+)
 #: Operations that can write any field, and are therefore judged by their writes.
 _EDITS: Final = frozenset({"create", "update", "edit", "comment", "dep_add"})
 _MEMORY: Final = frozenset({"remember", "decide", "error_add"})
 #: Arguments that would claim other work, skip a rule, speak for the worker, or name a path.
 _FORBIDDEN: Final = ("claim", "claim_next", "override", "commit", "files", "force", "attach")
+#: What only the worker says about usage. The command adds to its own attempt.
+_WORKERS_USAGE: Final = ("attempt", "agent_session", "priced_tokens")
 #: The roles of files that count as evidence because the worker's session attached them.
 _EVIDENCE: Final = ("patch", "check", "log")
 #: The instructions of the task itself stay as they were, because its review relies on them.
@@ -113,6 +119,7 @@ def confined_arguments(
         if any(not reference or resolve(replica, reference) != token.task for reference in named):
             raise _denied(f"use {name} on another task")
     fixed: dict[str, Any] = {"process": token.process, "others": (), "branch": None}
+    fixed |= dict.fromkeys(_WORKERS_USAGE if name == "usage_record" else ())
     if name != "hook":
         fixed["folder"] = None
     if name == "create" and token.task is not None:

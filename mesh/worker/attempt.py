@@ -23,6 +23,7 @@ from mesh.worker.protocols import Call, Fault, Outcome, Report
 LINGER_S: Final = 600.0
 #: The end of a failure's text is stored as its reason.
 REASON_CHARACTERS_MAX: Final = 1_000
+_STOP_CHARACTERS_MAX: Final = 200
 
 _SELF_REPORTED: Final = {
     ClaimState.COMPLETED: Outcome.DONE,
@@ -188,6 +189,10 @@ def final_call(task: str, report: Report, *, folder: str, has_run: bool) -> Call
             return Call("ask", {"node": task, "text": report.text})
         case Outcome.DEFERRED if report.retry_after_s:
             return Call("release", {"node": task, "later": f"{report.retry_after_s}s"})
+        case Outcome.STOPPED:
+            return Call(
+                "worker_abandon", {"node": task, "stopped": report.text[:_STOP_CHARACTERS_MAX]}
+            )
         case Outcome.INTERRUPTED if has_run:
             return Call("worker_abandon", {"node": task})
         case Outcome.INTERRUPTED | Outcome.DEFERRED | Outcome.WORKER_FAILED | Outcome.NEEDS_ANSWER:

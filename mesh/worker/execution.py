@@ -12,6 +12,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from queue import SimpleQueue
 from typing import Any, Final, cast
 
@@ -45,6 +46,7 @@ from mesh.worker.protocols import (
 )
 from mesh.worker.services import Services
 from mesh.worker.steering import TURNS_MAX, Steering
+from mesh.worker.usage_sender import send_usage
 from mesh.worker.watchdog import Watchdog
 
 #: The pause before each stream about the claim. A shorter command needs none.
@@ -226,6 +228,10 @@ class Execution:
     def _supervise(self, run: Run, checkout: Checkout) -> None:
         if self._should_terminate():
             return
+        if run.usage is not None:
+            self.connection.clock.start(
+                partial(send_usage, self.connection, run, self._ended, self._stop)
+            )
         command, assignment = run.command, self.assignment
         environment = self._environment(command, checkout)
         self._masker = Masker({**os.environ, **environment})
@@ -424,7 +430,13 @@ class Execution:
         while not self._ended.wait(PROGRESS_S if self._send_progress() else STATUS_S):
             pass
 
+    def _stop(self, reason: str) -> None:
+        self._events.put(Aborted(Report(Outcome.STOPPED, reason)))
+
     def _on_status(self, status: Mapping[str, Any]) -> None:
+        if "stop" in status:
+            self._stop(status["stop"])
+            return
         self._events.put(ClaimChanged(ClaimState(status["state"])))
         self._steering.notice(status)
 

@@ -18,7 +18,7 @@ Send = Callable[[str, Mapping[str, Any]], Any]
 _POLL_S: Final = 1.0
 #: The arguments that older nodes refuse, and that a worker can do without; the newest first.
 DISPENSABLE: Final = {
-    "usage_record": ("overage",),
+    "usage_record": ("priced_tokens", "overage"),
     "change_begin": ("command",),
     "change_record": ("tests", "patch"),
     "gate_verdict": ("tests_reason",),

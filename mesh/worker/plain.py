@@ -80,6 +80,10 @@ class PlainRun:
         if stream == "stdout":
             self._stdout.add(text)
 
+    @property
+    def usage(self) -> None:
+        return None
+
     def follow_up(self, exit_code: int) -> Command | None:  # noqa: ARG002
         return None
 

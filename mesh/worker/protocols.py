@@ -48,6 +48,8 @@ class Outcome(Enum):
     WORKER_FAILED = auto()
     #: The worker was stopped before the command had finished.
     INTERRUPTED = auto()
+    #: A hard budget or the brake has stopped the command. No limit on reruns counts this.
+    STOPPED = auto()
     #: The task was cancelled, archived or taken over.
     LOST = auto()
     #: The task is released, and offered again after `Report.retry_after_s`.
@@ -221,6 +223,10 @@ class Run(Protocol):
 
     @property
     def command(self) -> Command: ...
+
+    @property
+    def usage(self) -> Mapping[str, Any] | None:
+        """The arguments of `worker_meter`, for another thread to send; None if not metered."""
 
     def feed(self, stream: Stream, text: str) -> None:
         """

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.stops import Held
     from mesh.features.landing.target_state import Blame, TargetState
     from mesh.features.tasks.attempt_end import Finished
+    from mesh.features.tasks.metering import Allowance
     from mesh.features.tasks.ready import BacklogCounts
     from mesh.features.tasks.review import GateCheck
     from mesh.features.tasks.steering import Instructions
@@ -42,6 +43,10 @@ class Caller(Protocol):
     def __call__(
         self, op: Literal["worker_status"], args: Args, /, *, timeout_s: float = ...
     ) -> WorkerStatus: ...
+    @overload
+    def __call__(
+        self, op: Literal["worker_meter"], args: Args, /, *, timeout_s: float = ...
+    ) -> Allowance: ...
     @overload
     def __call__(
         self, op: Literal["worker_instructions"], args: Args, /, *, timeout_s: float = ...

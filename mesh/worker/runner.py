@@ -54,6 +54,7 @@ _COUNTED_AS: Final = {
     Outcome.TASK_FAILED: "failed",
     Outcome.WORKER_FAILED: "released",
     Outcome.INTERRUPTED: "later",
+    Outcome.STOPPED: "stopped",
     Outcome.LOST: "lost",
     Outcome.DEFERRED: "later",
     Outcome.NEEDS_ANSWER: "asked",
@@ -141,6 +142,8 @@ class Worker:
             self._shut_down([*threads, *reviews])
             self.failure = self.failure or (reviewer.failure if reviewer else None)
         finally:
+            with suppress(MeshError):
+                self.connection.call_once("worker_leave", {}, timeout_s=1.0)
             registration.remove()
             self.toolkit.watchdog.close()
 

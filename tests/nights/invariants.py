@@ -28,7 +28,7 @@ LIVENESS_S_MAX = 70
 TIDY_S_MAX = 600
 _ENDED = {"done", "cancelled"}
 #: These writes mostly repeat what the node knows, so a kill after them would show little.
-_ROUTINE = {"worker_claim", "forge_writer", "lander_unpublished"}
+_ROUTINE = {"worker_claim", "worker_meter", "worker_leave", "forge_writer", "lander_unpublished"}
 
 
 @define
@@ -104,6 +104,9 @@ class Judge:
                 machine, task
             )
             self._require(not is_known, "a task that is known to be cancelled never lands", task)
+            self._require(
+                not night.limits.is_braked(machine, task), "the brake stops every landing", task
+            )
         return True
 
     def on_exit(self, process, code):

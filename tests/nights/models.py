@@ -102,21 +102,25 @@ class Models:
             return 1
         return await script(program)
 
+    def charge(self, program, tokens):
+        """Count a request; return its session, and all that this has used."""
+        key = self._programs[program]
+        self._sessions[key].tokens += tokens
+        self._spent[_attempt(program)[1]] += tokens
+        return key, self._sessions[key].tokens
+
     def answer(self, program, text):
         agent = _choice(program)[0]
         if agent == "custom":
             program.print(text)
             return
-        key = self._answered[_attempt(program)] = self._programs[program]
-        session = self._sessions[key]
-        session.tokens += _TOKENS
-        self._spent[_attempt(program)[1]] += _TOKENS
+        self._answered[_attempt(program)], total = self.charge(program, _TOKENS)
         if agent == "claude":
-            usage = {"modelUsage": {"any": {"inputTokens": session.tokens}}}
+            usage = {"modelUsage": {"any": {"inputTokens": total}}}
             program.print({"type": "result", "result": text, **usage})
             return
         program.print({"type": "item.completed", "item": {"type": "agent_message", "text": text}})
-        program.print({"type": "turn.completed", "usage": {"input_tokens": session.tokens}})
+        program.print({"type": "turn.completed", "usage": {"input_tokens": total}})
 
     # -- models ---------------------------------------------------------------------------------
 

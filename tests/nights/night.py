@@ -30,6 +30,7 @@ from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
 from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
+from tests.nights.limits import Limits
 from tests.nights.models import Models
 from tests.nights.nodes import Network
 from tests.nights.other_checks import OtherChecks
@@ -117,6 +118,7 @@ class Night:
         self.reverts = Reverts(self)
         self.corrections = Corrections(self)
         self.refusals = Refusals(self)
+        self.limits = Limits(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -154,6 +156,7 @@ class Night:
                 machine.host = self.network.hosts[machine.name]
             await self.setup.run()
             await self._leave_work()
+            await self.limits.start(nursery)
             for machine in self.machines:
                 work = self.models.with_options(self.options.work())
                 nursery.start_soon(self._keep_running, machine, work)

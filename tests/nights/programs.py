@@ -45,7 +45,12 @@ class Program:
         # The watchdog ends it with its worker.
         clock.process.scopes.append(self._scope)
         clock.in_loop(clock.nursery.start_soon, self._run)
+        clock.in_loop(clock.nursery.start_soon, self.night.limits.watch, self)
         return self
+
+    @property
+    def is_running(self):
+        return self._code is None and not self._scope.cancel_called
 
     async def _run(self):
         name = Path(self.argv[-1] if self.argv[0] == "sh" else self.argv[0]).name
@@ -160,6 +165,7 @@ class Agent:
         if ills["hung_agent"]:
             self.at_fault.add(key)
             await trio.sleep_forever()
+        await night.limits.loop(program)
         if answer := await night.goal.answer(program) or await night.reverts.answer(program):
             self._answer(program, answer)
             return 0

@@ -168,3 +168,24 @@ def test_unflagged_work_that_lands_despite_a_rejection_is_noticed(tmp_path, monk
     night.refusals.drawn = [Refusal("delivery", "t0", ("review",), 1, True, 0)]
     with pytest.raises(Violation, match="a person's decision stands"):
         night.run()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("limit", "brake", "invariant"),
+    [(5_000, None, "a hard budget holds"), (10**6, (10, 20, 1), "the brake stops every run")],
+)
+def test_a_worker_that_does_not_stop_is_noticed(limit, brake, invariant, tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.execution.Execution._stop", lambda *_: None)
+    night = Night(0, tmp_path, [], route="push", agent="codex", merge=False)
+    night.limits.limit, night.limits.brake = limit, brake
+    with pytest.raises(Violation, match=f"^{invariant}"):
+        night.run()
+
+
+@pytest.mark.full
+def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
+    night = Night(0, tmp_path, [], route="push", agent="codex", merge=False)
+    night.limits.limit, night.limits.brake = 20_000, (8, 10, 1)
+    assert night.run().limits.spent >= 20_000
+    assert any("stopped" in line and "paused" in line for line in night.trace)

@@ -94,7 +94,10 @@ def attempts_of(context: Context, task_id: WorknodeId, questions: list[Question]
     attempts: list[Attempt] = []
     for number, run in list(enumerate(runs_of(replica, task_id), 1))[-ATTEMPTS_LISTED_MAX:]:
         claim, author = run.claim, replica.author_of(run.claim.at)
-        outcome, reason = _outcome(state, run), None
+        outcome, reason = (
+            _outcome(state, run),
+            run.reported.stopped and f"stopped: {run.reported.stopped}",
+        )
         if run.result is not None:
             reason = result_summary(replica, run.result)
         elif outcome == "failed" and run.end is not None and run.end.code == OP_RESULT:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from itertools import chain
-from typing import Final, NamedTuple, TypedDict
+from typing import Final, NamedTuple, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK, OP_CLAIM, OP_RESULT
@@ -27,7 +27,7 @@ from mesh.worknode.text import from_json, to_json
 #: Money is stored and added in millionths of a US dollar, so that sums are exact.
 MICROS_PER_USD: Final = 1_000_000
 _COUNTS: Final = ("input_tokens", "cached_tokens", "output_tokens", "cost_micros", "run_ms")
-_LABELS: Final = ("agent", "agent_session", "model")
+_LABELS: Final = ("agent", "agent_session", "model", "stopped")
 #: The log of corrections, in the PLAN namespace.
 _CORRECTIONS: Final = "_usage_corrections"
 _FLAGS: Final = ("no_verdict", "is_partial", "is_overage")
@@ -50,6 +50,8 @@ class Usage(TypedDict):
     output_tokens: int | None
     cost_usd: float | None
     unpriced_runs: int
+    #: The whole cost with the estimates that were made for hard budgets, if there are any.
+    estimated_cost_usd: NotRequired[float]
 
 
 class Used(NamedTuple):
@@ -60,6 +62,8 @@ class Used(NamedTuple):
     cached_tokens: int | None
     output_tokens: int | None
     cost_micros: int | None
+    #: What an estimate adds to `cost_micros`.
+    estimated_micros: int | None = None
 
     @property
     def tokens(self) -> int | None:
@@ -86,7 +90,7 @@ class UsageSum:
 
     def total(self) -> Usage:
         used = self.used
-        return {
+        total: Usage = {
             "runs": self.runs,
             "seconds": used.duration_ms / 1_000,
             "tokens": used.tokens,
@@ -96,6 +100,11 @@ class UsageSum:
             "cost_usd": None if used.cost_micros is None else used.cost_micros / MICROS_PER_USD,
             "unpriced_runs": self.unpriced_runs,
         }
+        if used.estimated_micros is not None:
+            total["estimated_cost_usd"] = (
+                (used.cost_micros or 0) + used.estimated_micros
+            ) / MICROS_PER_USD
+        return total
 
 
 @define
@@ -120,6 +129,16 @@ class Reported:
     no_verdict: bool = False
     #: Whether the counts miss some requests, and so are lower bounds.
     is_partial: bool = False
+    #: An estimate of the whole cost. The latest counts, until a cost is reported without one.
+    estimate_micros: int | None = None
+    #: Why a hard budget or the brake has stopped the run.
+    stopped: str | None = None
+
+    @property
+    def charged_micros(self) -> int:
+        """The cost that counts for a hard budget."""
+        return (self.cost_micros or 0) if self.estimate_micros is None else self.estimate_micros
+
     #: Whether paid credits served after a subscription's allowance.
     is_overage: bool = False
 
@@ -138,6 +157,12 @@ class Reported:
             count, known = report.get(name), getattr(self, name)
             if type(count) is int and count > (-1 if known is None else known):
                 changes[name] = count
+        estimate = report.get("estimate_micros")
+        is_estimate = type(estimate) is int and estimate >= 0
+        if (
+            is_estimate or (estimate is None and "cost_micros" in changes)
+        ) and estimate != self.estimate_micros:
+            changes["estimate_micros"] = estimate
         for name in _LABELS:
             if isinstance(label := report.get(name), str) and label != getattr(self, name):
                 changes[name] = label
@@ -183,7 +208,10 @@ class Run:
     def used(self) -> Used:
         reported = self.reported
         tokens = reported.input_tokens, reported.cached_tokens, reported.output_tokens
-        return Used(self.duration_ms, *tokens, reported.cost_micros)
+        cost, estimate = reported.cost_micros, reported.estimate_micros
+        return Used(
+            self.duration_ms, *tokens, cost, None if estimate is None else estimate - (cost or 0)
+        )
 
 
 def runs_of(replica: Replica, task_id: WorknodeId) -> list[Run]:
@@ -245,7 +273,9 @@ def took_s(replica: Replica, task: WorknodeId) -> int | None:
     return next((round(run.duration_ms / 1_000) for run in winners), None)
 
 
-def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int], Reported]:
+def reports_of(
+    replica: Replica, task_id: WorknodeId, *, is_corrected: bool = True
+) -> dict[tuple[NodeKey, int], Reported]:
     """Return the token and cost usage reported on a task, by reporting node and attempt number."""
     merged: dict[tuple[NodeKey, int], Reported] = {}
     logs = (log(replica, task_id, ns, USAGE) for ns in (NS_WORK, NS_APPROVAL))
@@ -255,13 +285,15 @@ def reports_of(replica: Replica, task_id: WorknodeId) -> dict[tuple[NodeKey, int
             reported = merged.setdefault((author, attempt), Reported())
             if reported.merge(report):
                 reported.at_ms = milliseconds(hlc)
-    for _, _, value in log(replica, task_id, NS_PLAN, _CORRECTIONS):
+    for _, _, value in log(replica, task_id, NS_PLAN, _CORRECTIONS) if is_corrected else ():
         match to_json(value):
             case {"node": str(node), "attempt": int(attempt), **counts}:
                 claims = replica.store.task_state(task_id).claims
                 for key in (key for key in claims if (key[0].hex(), key[1]) == (node, attempt)):
                     reported = merged.setdefault(key, Reported())
                     reported.at_ms = reported.at_ms or milliseconds(claims[key].hlc)
+                    if "cost_micros" in counts:
+                        reported.estimate_micros = None
                     for name in _COUNTS:
                         if type(count := counts.get(name)) is int and count >= 0:
                             setattr(reported, name, count)

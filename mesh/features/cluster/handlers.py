@@ -12,6 +12,7 @@ from capability.ticket import decode_ticket
 from crdt.codec import decode
 from mesh.core.errors import Conflict, NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
+from mesh.core.workers import is_job_session
 from mesh.features.access.reusable_tickets import (
     TicketView,
     other_admitters,
@@ -20,6 +21,7 @@ from mesh.features.access.reusable_tickets import (
 )
 from mesh.features.access.rights import ExpiringGrant, expiring_grants
 from mesh.features.agents.principals import member_refs
+from mesh.features.agents.registry import local_agent
 from mesh.features.index.service import index_of, ready_index
 from mesh.features.monitoring.disk import DiskUsage, disk
 from mesh.features.monitoring.node_status import NodeStatus, PeerStatus, node_status
@@ -31,6 +33,7 @@ from mesh.operations.context import Context
 from mesh.operations.version import VERSION
 from mesh.replica.authority.reusable import Reusable, Terms
 from mesh.replica.transient import current_members, ephemeral_label, forget_write
+from mesh.storage.worker_registry import registrations
 from mesh.transport.tcp import is_loopback
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import WorknodeRef, reference
@@ -305,5 +308,12 @@ def _addresses(context: Context, *, with_peers: bool) -> list[Address]:
 async def down(context: Context, _: DownArgs) -> DownResult:
     if not context.is_running:
         return {"node_id": context.node.node_key.hex(), "was_running": False}
+    node = context.node
+    claims = node.tasks.claims_of(node.node_key).values() if registrations(node.home.path) else ()
+    if running := sum(is_job_session(local_agent(node, it.session).session) for it in claims):
+        context.warn(
+            f"agents are still running on this machine, on {running} of its tasks; only those "
+            "with a hard budget stop without the node. To stop all: mesh up; mesh pause / --now"
+        )
     context.stop()
     return {"node_id": context.node.node_key.hex(), "was_running": True}

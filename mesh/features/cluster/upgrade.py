@@ -16,6 +16,7 @@ from mesh.replica.replica import RULES_VERSION
 from mesh.replica.transient import current_members
 from mesh.swarm.confirmations import FEATURE_CONFIRM
 from mesh.swarm.heartbeats import FEATURE_BEATS
+from mesh.swarm.meters import FEATURE_METERS
 from mesh.swarm.progress import FEATURE_PROGRESS
 from mesh.transfer.messages import FEATURE_FILES
 from mesh.worknode.node_profile import MemberRef
@@ -28,6 +29,7 @@ _MISSING_FEATURE_EFFECTS: Final = {
     FEATURE_FILES: "does not store, fetch or relay attached files",
     FEATURE_CONFIRM: "does not confirm claims: under load a task may start twice",
     FEATURE_PROGRESS: "shows the progress of newer nodes up to two minutes late",
+    FEATURE_METERS: "does not stop its runs for a hard budget or `mesh pause --now`",
 }
 
 

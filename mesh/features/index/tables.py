@@ -56,6 +56,7 @@ _TABLES: Final = f"""
     CREATE TABLE text (key INTEGER PRIMARY KEY, text TEXT NOT NULL, title TEXT);
     CREATE TABLE spent (  -- the runs that count against budgets
         at_ms INTEGER, item INTEGER, number INTEGER, tokens INTEGER, cost INTEGER, unpriced INTEGER,
+        estimated INTEGER,
         PRIMARY KEY (at_ms, item, number)
     ) WITHOUT ROWID;
     CREATE TABLE actor (
@@ -138,6 +139,7 @@ class Spent(NamedTuple):
     tokens: int
     cost_micros: int
     is_unpriced: bool
+    estimated_micros: int | None
 
 
 def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
@@ -150,6 +152,7 @@ def spent_by(runs: Iterable[RunFacts]) -> list[Spent]:
             run.used.cost_micros or 0,
             # An agent that was killed, or that reports nothing, has cost something too.
             run.used.is_unpriced or (bool(run.program) and run.used.cost_micros is None),
+            run.used.estimated_micros,
         )
         for number, run in enumerate(run for run in runs if run.is_counted)
     ]
@@ -261,7 +264,7 @@ class Tables:
                 delete = "DELETE FROM spent WHERE at_ms = ? AND item = ?"
                 self.database.execute(delete, (run.at_ms, key))
             for run in new:
-                insert = "REPLACE INTO spent VALUES (?, ?, ?, ?, ?, ?)"
+                insert = "REPLACE INTO spent VALUES (?, ?, ?, ?, ?, ?, ?)"
                 self.database.execute(insert, (run.at_ms, key, *run[1:]))
 
     def _write_text(self, key: int, item: Item) -> None:

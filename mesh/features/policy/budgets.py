@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
@@ -11,6 +12,7 @@ from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
+from mesh.features.agents.prices import estimate_micros
 from mesh.features.agents.usage import (
     MICROS_PER_USD,
     Reported,
@@ -21,12 +23,16 @@ from mesh.features.agents.usage import (
     runs_of,
     total_usage,
 )
+from mesh.features.policy.budget_shares import Share
+from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import (
     UNITS,
     WARNING_SHARE,
     Budget,
     Spending,
     budget_of,
+    hard_budgets,
+    is_hard,
     spending_on,
 )
 from mesh.operations.args import (
@@ -35,9 +41,13 @@ from mesh.operations.args import (
     BudgetShowArgs,
     UsageCorrectArgs,
     UsageRecordArgs,
+    WorkerMeterArgs,
 )
+from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
+from mesh.operations.specs.policy import USD_MAX
 from mesh.operations.timeslice import TimeSlices
+from mesh.operations.token_scope import is_within
 from mesh.replica.replica import Replica
 from mesh.worknode.names import (
     WorknodeRef,
@@ -47,10 +57,11 @@ from mesh.worknode.names import (
     short_id,
     title_of,
 )
+from mesh.worknode.node_profile import MemberRef
 from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve
 from mesh.worknode.task import BUDGET, HARD_BUDGET
-from mesh.worknode.text import Json, from_json, parse_duration
+from mesh.worknode.text import Json, from_json, iso, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
 _ALL_TIME: Final = "total"
@@ -62,6 +73,15 @@ class BudgetAmounts(TypedDict):
     runs: int | None
     tokens: int | None
     cost_usd: float | None
+
+
+class ShareView(MemberRef):
+    """What a hard budget sets aside for a machine that is out of reach, and how to free it."""
+
+    amounts: BudgetAmounts
+    since: str
+    lapses: str | None
+    hint: str
 
 
 class BudgetView(TypedDict):
@@ -76,6 +96,9 @@ class BudgetView(TypedDict):
     state: Literal["ok", "warning", "exhausted"]
     #: Only a hard budget has these.
     hard: NotRequired[bool]
+    #: The cost that counts, which includes estimates and running totals.
+    estimated_cost_usd: NotRequired[float]
+    out_of_reach: NotRequired[list[ShareView]]
 
 
 class RecordedUsage(WorknodeRef):
@@ -89,14 +112,14 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Set the limits on agent runs, LLM tokens and cost for the tasks in a subtree."""
     subtree = resolve(context.node.replica, args["node"])
     before = budget_of(context.node.replica.store, subtree)
-    is_hard = args["hard"] or (before is not None and before.is_hard)
-    kept = before if before and is_hard else Budget(_PERIODS_S["day"])
+    has_mark = args["hard"] or (before is not None and before.is_hard)
+    kept = before if before and has_mark else Budget(_PERIODS_S["day"])
     named = Budget(None, args["runs"], args["tokens"], _micros(args["cost"]))
     if not (limits := kept.limits | named.limits):
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
     period_s = kept.period_s if args["per"] is None else _period_s(args["per"])
     stored = {"period_s": period_s, **dict.fromkeys(UNITS), **limits}
-    await _store(context, subtree, stored, mark=limits if is_hard else None)
+    await _store(context, subtree, stored, mark=limits if has_mark else None)
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
 
@@ -164,8 +187,7 @@ async def show(context: Context, args: BudgetShowArgs) -> list[BudgetView]:
 
 def budgets_on(context: Context, worknode_id: WorknodeId) -> list[BudgetView]:
     """Return the spending budgets set on an item and its ancestors, nearest first."""
-    replica = context.node.replica
-    return [_view(replica, spending) for spending in _visible_spending(context, worknode_id)]
+    return [_view(context, spending) for spending in _visible_spending(context, worknode_id)]
 
 
 def _visible_spending(context: Context, worknode_id: WorknodeId) -> list[Spending]:
@@ -176,20 +198,53 @@ def _visible_spending(context: Context, worknode_id: WorknodeId) -> list[Spendin
     ]
 
 
-def _view(replica: Replica, spending: Spending) -> BudgetView:
-    budget, used, share = spending.budget, spending.used, spending.share
-    limit_usd = None if budget.cost_micros is None else budget.cost_micros / MICROS_PER_USD
-    used_usd = used.cost_micros / MICROS_PER_USD
-    view: BudgetView = {
-        "of": reference(replica, spending.subtree),
-        "period_s": budget.period_s,
-        "limits": {"runs": budget.runs, "tokens": budget.tokens, "cost_usd": limit_usd},
-        "used": {"runs": used.runs, "tokens": used.tokens, "cost_usd": used_usd},
-        "unpriced_runs": used.unpriced_runs,
-        "percent": _percent(spending),
-        "state": "exhausted" if share >= 1 else "warning" if share >= WARNING_SHARE else "ok",
+def hard_budgets_around(context: Context, root: WorknodeId) -> list[BudgetView]:
+    """Return the hard budgets above and below *root*."""
+    store = context.node.replica.store
+    return [
+        budgets_on(context, item)[0]
+        for item in filter(context.can_see, hard_budgets(context.node))
+        if is_within(store, item, root) or is_within(store, root, item)
+    ]
+
+
+def _amounts(by_unit: Mapping[str, int]) -> BudgetAmounts:
+    runs, tokens, micros = map(by_unit.get, UNITS)
+    return {
+        "runs": runs,
+        "tokens": tokens,
+        "cost_usd": None if micros is None else micros / MICROS_PER_USD,
     }
-    return {**view, "hard": True} if budget.is_hard else view
+
+
+def _view(context: Context, spending: Spending) -> BudgetView:
+    budget, used, taken = spending.budget, spending.used, spending.taken()
+    view: BudgetView = {
+        "of": reference(context.node.replica, spending.subtree),
+        "period_s": budget.period_s,
+        "limits": _amounts(budget.limits),
+        "used": _amounts(used.by_unit(is_hard=False)),
+        "unpriced_runs": spending.unpriced_runs,
+        "percent": _percent(spending),
+        "state": "exhausted" if taken >= 1 else "warning" if taken >= WARNING_SHARE else "ok",
+    }
+    if budget.is_hard:
+        view["hard"] = True
+        view["estimated_cost_usd"] = used.by_unit(is_hard=True)["cost_micros"] / MICROS_PER_USD
+        view["out_of_reach"] = [share_view(context, budget, share) for share in spending.shares]
+    return view
+
+
+def share_view(context: Context, budget: Budget, share: Share) -> ShareView:
+    name, prefix = context.labels()(share.member), share.member.hex()[:8]
+    return {
+        "node_id": share.member.hex(),
+        "name": name or prefix,
+        "amounts": _amounts(share.amounts),
+        "since": iso(share.since_ms),
+        "lapses": iso(share.since_ms + 1_000 * budget.period_s) if budget.period_s else None,
+        "hint": f"reconnect it, or if it runs nothing: mesh forget {prefix} --everywhere",
+    }
 
 
 def _percent(spending: Spending) -> int:
@@ -199,16 +254,19 @@ def _percent(spending: Spending) -> int:
 
 def warning_of(replica: Replica, spending: Spending) -> str | None:
     """Return a warning if a spending budget is nearly or fully used, otherwise None."""
-    if spending.share < WARNING_SHARE:
+    if spending.share < WARNING_SHARE and not spending.is_exhausted:
         return None
     name = f"{short_id(replica, spending.subtree)} ({title_of(replica, spending.subtree)})"
     effect = ", so no new task starts there" if spending.is_exhausted else ""
+    if spending.is_exhausted and spending.budget.is_hard:
+        rest = ", and machines that are out of reach may spend the rest" * (spending.share < 1)
+        effect = f"{rest}, so its tasks wait"
     return f"{_percent(spending)} % of the budget of {name} is used{effect}"
 
 
 def unknown_cost_warning(replica: Replica, spending: Spending) -> str | None:
     """Return a warning if a budget limits money but misses the cost of some runs."""
-    if spending.budget.cost_micros is None or not spending.used.unpriced_runs:
+    if spending.budget.cost_micros is None or not spending.unpriced_runs:
         return None
     return (
         f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
@@ -242,6 +300,11 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
             hint=f"name one with --run; `mesh show {short}` lists them",
         )
     claim = runs[number - 1].claim
+    if runs[number - 1].end is None and is_hard(replica.store, task_id):
+        raise Precondition(
+            f"run {number} of task {short} has not ended, and its hard budget would miss the rest",
+            hint=f"stop it first: mesh pause {short} --now",
+        )
     write = correction_write(task_id, replica.author_of(claim.at), claim.attempt, counts)
     await context.submit([write])
     replica = context.node.replica
@@ -249,15 +312,12 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
     return {**reference(replica, task_id), "attempt": claim.attempt, "usage": usage}
 
 
-async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
-    """
-    Record the LLM tokens, cost and time of one attempt at a task on this node.
-
-    The figures are totals for the attempt, so repeating a report changes nothing.
-    """
-    task_id = resolve(context.node.replica, args["node"])
+async def usage_report(
+    context: Context, task_id: WorknodeId, args: UsageRecordArgs | WorkerMeterArgs
+) -> tuple[int, dict[str, object]]:
+    """Return the caller's attempt and its report, which has an estimate below a hard budget."""
     attempt = _own_attempt(context, task_id, args["attempt"])
-    report = {
+    report: dict[str, object] = {
         "input_tokens": args["input_tokens"],
         "cached_tokens": args["cached_tokens"],
         "output_tokens": args["output_tokens"],
@@ -270,10 +330,34 @@ async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage
         "is_overage": args["overage"] or None,
         "is_partial": args["partial"] or None,
     }
+    node, given = context.node, Reported()
+    if is_hard(node.replica.store, task_id):
+        known = context.services.get(RunningTotals).logged(node, task_id, node.node_key, attempt)
+        given.merge({**report, "model": args["model"] or known.model})
+        estimate = await estimate_micros(given, args["priced_tokens"])
+        await node.settled()
+        if isinstance(context.token, AttemptToken) and known.estimate_micros is not None:
+            # A confined command can only add.
+            estimate = max(estimate or given.cost_micros or 0, known.estimate_micros)
+        elif estimate is not None and given.cost_micros is None:
+            estimate = max(estimate, known.charged_micros)
+        report["estimate_micros"] = estimate and min(estimate, USD_MAX * MICROS_PER_USD)
+    return attempt, report
+
+
+async def record_usage(context: Context, args: UsageRecordArgs) -> RecordedUsage:
+    """
+    Record the LLM tokens, cost and time of one attempt at a task on this node.
+
+    The figures are totals for the attempt, so repeating a report changes nothing.
+    """
+    task_id = resolve(context.node.replica, args["node"])
+    attempt, report = await usage_report(context, task_id, args)
     key = (context.node.node_key, attempt)
     if reports_of(context.node.replica, task_id).get(key, Reported()).merge(report):
         as_validator = not permission_filter(context, WRITE)(task_id)
         await context.submit([report_write(task_id, attempt, report, as_validator=as_validator)])
+        context.services.get(RunningTotals).forget(task_id)
     replica = context.node.replica
     for spending in _visible_spending(context, task_id):
         if warning := warning_of(replica, spending):

@@ -11,7 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
+
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from crdt.cells import REGISTER, RegisterCell
@@ -20,6 +23,8 @@ from crdt.codec import INT_MAX
 from mesh.features.index.items import Item
 from mesh.features.index.service import Index, index_of
 from mesh.features.index.tables import Previous, Spent, spent_by
+from mesh.features.policy.budget_shares import BudgetShares, Share
+from mesh.features.policy.running_totals import unlogged
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
@@ -32,7 +37,8 @@ from mesh.worknode.text import to_json
 WARNING_SHARE: Final = 0.8
 UNITS: Final = ("runs", "tokens", "cost_micros")
 _SUMS: Final = """
-    SELECT coalesce(scope, parent), id = ?, count(*), total(tokens), total(cost), total(unpriced)
+    SELECT coalesce(scope, parent), id = ?, count(*), total(tokens), total(cost), total(unpriced),
+        total(estimated), total(unpriced AND estimated IS NOT NULL)
     FROM spent CROSS JOIN item ON item.key = spent.item
     WHERE at_ms > ? AND at_ms <= ? GROUP BY 1, 2
 """
@@ -65,6 +71,13 @@ class Amounts(NamedTuple):
     tokens: int = 0
     cost_micros: int = 0
     unpriced_runs: int = 0
+    #: What estimates and running totals add to the cost, and the unpriced runs that have one.
+    estimated_micros: int = 0
+    estimated_runs: int = 0
+
+    def by_unit(self, *, is_hard: bool) -> dict[str, int]:
+        cost_micros = self.cost_micros + (max(0, self.estimated_micros) if is_hard else 0)
+        return dict(zip(UNITS, (self.runs, self.tokens, cost_micros), strict=True))
 
 
 @frozen
@@ -74,21 +87,33 @@ class Spending:
     subtree: WorknodeId
     budget: Budget
     used: Amounts
+    #: What a hard budget sets aside for the machines that are apart.
+    shares: tuple[Share, ...] = ()
+    #: Whether this member is apart without a share, and so may spend nothing.
+    is_cut_off: bool = False
 
     @property
     def share(self) -> float:
         """The highest used fraction among the budget's limits; a limit of zero is fully used."""
-        pairs = (
-            (self.used.runs, self.budget.runs),
-            (self.used.tokens, self.budget.tokens),
-            (self.used.cost_micros, self.budget.cost_micros),
-        )
-        shares = (used / limit if limit else 1.0 for used, limit in pairs if limit is not None)
-        return max(shares, default=0.0)
+        return Spending(self.subtree, self.budget, self.used).taken()
+
+    def taken(self, *, counts_runs: bool = True) -> float:
+        """Return `share`, including what is out of this machine's reach."""
+        used = self.used.by_unit(is_hard=self.budget.is_hard)
+        fractions = [
+            (used[unit] + sum(it.amounts[unit] for it in self.shares)) / limit if limit else 1.0
+            for unit, limit in self.budget.limits.items()
+            if counts_runs or unit != "runs" or not limit
+        ]
+        return max([float(self.is_cut_off), *fractions])
 
     @property
     def is_exhausted(self) -> bool:
-        return self.share >= 1
+        return self.taken() >= 1
+
+    @property
+    def unpriced_runs(self) -> int:
+        return self.used.unpriced_runs - self.budget.is_hard * self.used.estimated_runs
 
 
 def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
@@ -106,6 +131,20 @@ def _numbers(store: Store, item: WorknodeId, register: tuple[int, str]) -> dict[
     if not isinstance(stored, dict):
         return None
     return {name: value for name, value in stored.items() if type(value) is int and value >= 0}
+
+
+def is_hard(store: Store, item: WorknodeId) -> bool:
+    """Return whether a hard budget covers *item*."""
+    budgets = (budget_of(store, subtree) for subtree in (item, *ancestors_of(store, item)))
+    return any(budget.is_hard for budget in budgets if budget)
+
+
+def hard_budgets(node: Node) -> list[WorknodeId]:
+    """Return the items that have a hard budget, except finished and archived ones."""
+    store = node.replica.store
+    return [
+        it for it in node.tasks.budgeted() if (budget := budget_of(store, it)) and budget.is_hard
+    ]
 
 
 def spending_on(node: Node, worknode_id: WorknodeId, *, may_lag: bool = False) -> list[Spending]:
@@ -157,7 +196,11 @@ class _Window:
     def add_runs(self, runs: Iterable[Spent], sign: int) -> None:
         for run in runs:
             if run.at_ms > self.since_ms:
-                self.add((1, run.tokens, run.cost_micros, run.is_unpriced), sign)
+                estimate = (
+                    run.estimated_micros or 0,
+                    run.is_unpriced and run.estimated_micros is not None,
+                )
+                self.add((1, run.tokens, run.cost_micros, run.is_unpriced, *estimate), sign)
 
     def add_period(self, index: Index, after_ms: int, until_ms: int, sign: int) -> None:
         for scope, is_root, *amounts in index.rows(_SUMS, self.subtree, after_ms, until_ms):
@@ -183,8 +226,36 @@ class _Ledger:
         # First a damaged file is replaced, and then an unwritable one.
         for _ in range(2):
             with suppress(IndexReset):
-                return Spending(subtree, budget, self._used(window, since_ms, may_lag=may_lag))
-        return Spending(subtree, budget, self._used(window, since_ms, may_lag=may_lag))
+                return self._spending(window, budget, since_ms, may_lag=may_lag)
+        return self._spending(window, budget, since_ms, may_lag=may_lag)
+
+    def _spending(
+        self, window: _Window, budget: Budget, since_ms: int, *, may_lag: bool
+    ) -> Spending:
+        node, subtree = self._index.node, window.subtree
+        # Running totals are added to what the log has, so the index must have all of that.
+        used = self._used(window, since_ms, may_lag=may_lag and not budget.is_hard)
+        if not budget.is_hard:
+            return Spending(subtree, budget, used)
+        more = [
+            it for it in unlogged(node, since_ms) if is_within(node.replica.store, it.task, subtree)
+        ]
+        used = used._replace(
+            tokens=used.tokens + sum(it.tokens for it in more),
+            estimated_micros=used.estimated_micros + sum(it.cost_micros for it in more),
+        )
+        notes, freed = BudgetShares.of(node), partial(self._freed_since, window)
+        shares = notes.out_of_reach(
+            subtree, budget.limits, used.by_unit(is_hard=True), since_ms, freed
+        )
+        return Spending(subtree, budget, used, shares, notes.is_cut_off())
+
+    def _freed_since(self, window: _Window, at_ms: int) -> dict[str, int]:
+        """Return what was within the budget's period at *at_ms*, and has left it since."""
+        past = evolve(window, used=Amounts())
+        if window.period_s:
+            past.add_period(self._index, at_ms - 1_000 * window.period_s, window.since_ms, 1)
+        return (past.used or Amounts()).by_unit(is_hard=True)
 
     def _used(self, window: _Window, since_ms: int, *, may_lag: bool) -> Amounts:
         index, store = self._index, self._index.node.replica.store

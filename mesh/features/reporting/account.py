@@ -14,6 +14,7 @@ from mesh.features.index.subtrees import TASKS, Where, inside, latest_ended
 from mesh.features.landing.pull_requests import PullRequestView
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.revert_records import original_of
+from mesh.features.policy.budgets import BudgetView, hard_budgets_around
 from mesh.features.reporting.outcomes import (
     OVERAGE,
     DeliveryOutcome,
@@ -105,6 +106,8 @@ class Account(TypedDict):
     finished_work: list[DoneTask]
     changed_tests: int
     is_partial: bool
+    #: As they stand now, whatever the period.
+    hard_budgets: list[BudgetView]
 
 
 async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: int) -> Account:
@@ -164,6 +167,7 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
             if at < LISTED_MAX or it["assumed"] or it["review_notes"]
         ],
         "changed_tests": changed_tests,
+        "hard_budgets": hard_budgets_around(context, root),
         "is_partial": max(count, others) > READ_MAX,
     }
 

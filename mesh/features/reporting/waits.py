@@ -17,7 +17,7 @@ from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
-from mesh.features.policy.budgets import warning_of
+from mesh.features.policy.budgets import share_view, warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
@@ -26,6 +26,7 @@ from mesh.features.reporting.untaken import UNTAKEN, file_away, untaken
 from mesh.features.tasks import file_requests, follow_ups, judgement
 from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
+from mesh.features.tasks.hard_budgets import whole_limits
 from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
@@ -80,6 +81,11 @@ KINDS: Final = {
     ),
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
+    "whole_budget": (
+        "has used a whole limit of its budget",
+        "see why with `mesh logs {task}`, then cancel it, or go on: mesh resume {task}",
+    ),
+    "after_reviews": ("little of the budget is left, so reviews go first", "mesh budget show"),
     "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
     "paused": ("paused", "resume what is paused: mesh why {task}"),
 }
@@ -140,7 +146,7 @@ class Waits:
             return self._delivered(task, stage)
         if stage is Stage.READY:
             over = over_budget(self._context, task)
-            spent = self._spent(over.on[0]) if over else None
+            spent = self._over_budget(task, over.on[0]) if over else None
             return spent or next(iter(self.workers), None) or self._untaken(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
@@ -158,6 +164,13 @@ class Waits:
         budgets = all_spending(self._context.node, may_lag=not self._context.operation)
         spent = (one for one in budgets if one.is_exhausted)
         return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
+
+    def _over_budget(self, task: WorknodeId, subtree: WorknodeId) -> Found:
+        if spending_on(self._context.node, subtree)[0].is_exhausted:
+            return self._spent(subtree)
+        if whole_limits(self._context.node, task):
+            return self._own("whole_budget", task, KINDS["whole_budget"][0])
+        return self._own("after_reviews", task, KINDS["after_reviews"][0], needs_person=False)
 
     def _spent(self, subtree: WorknodeId) -> Found:
         # The budget of a finished goal is not listed, but still covers its follow-ups.
@@ -188,6 +201,9 @@ class Waits:
         hint = f"raise it: mesh budget set {short_id(self._replica, spending.subtree)}"
         if spending.budget.period_s:
             hint = f"wait for earlier runs to leave its period, or {hint}"
+        for share in spending.shares if spending.share < 1 else ():
+            view = share_view(self._context, spending.budget, share)
+            hint = f"{view['name']} has a share: {view['hint']}; or {hint}"
         return new_wait("budget", warning_of(self._replica, spending) or "", hint)
 
     def _untaken(self, task: WorknodeId) -> Found | None:

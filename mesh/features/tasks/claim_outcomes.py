@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN, OP_RELEASE, OP_RESULT
+from capability.permissions import WRITE
 from crdt.cells import SET
 from crdt.hlc import milliseconds
-from mesh.core.errors import Conflict
+from mesh.core.errors import Conflict, Denied
 from mesh.core.workers import UNKNOWN_OUTCOME, ClaimState
 from mesh.core.writes import FinishTask, ReleaseTask, Write
+from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
+from mesh.features.agents.usage import report_write, reports_of
 from mesh.features.tasks.reruns import INTERRUPTED, rerun_writes
 from mesh.node.node import Node
 from mesh.operations.args import WorkerAbandonArgs
@@ -96,9 +101,11 @@ def release_count(replica: Replica, task: WorknodeId) -> int:
     """Count a task's claims that were released since a user last set its status directly."""
     state, steps = replica.store.task_state(task), replica.store.worknodes[task].steps
     since = max((step.hlc for step in steps if task_state.is_status_change(step)), default=0)
+    stopped = {run for run, usage in reports_of(replica, task).items() if usage.stopped}
     return sum(
         claim.hlc > since and state.outcomes[claim.at] == task_state.RELEASED
-        for claim in state.claims.values()
+        for run, claim in state.claims.items()
+        if run not in stopped
     )
 
 
@@ -111,7 +118,18 @@ async def abandon(context: Context, args: WorkerAbandonArgs) -> WorkView:
             f"you have not claimed task {short_id(replica, task)}",
             hint="see who is working on what: mesh agents",
         )
-    if (rerun := rerun_writes(context, task, INTERRUPTED, holder.attempt)) is not None:
+    if args["stopped"]:
+        note, as_validator = (
+            {"stopped": args["stopped"]},
+            not permission_filter(context, WRITE)(task),
+        )
+        # A member that may only claim must still be able to release.
+        with suppress(Denied):
+            await context.submit(
+                [report_write(task, holder.attempt, note, as_validator=as_validator)]
+            )
+        await end_unfinished(context, task)
+    elif (rerun := rerun_writes(context, task, INTERRUPTED, holder.attempt)) is not None:
         await end_unfinished(context, task, *rerun)
     else:
         failure = "its worker was stopped again and again while running this task"

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -44,9 +45,11 @@ from mesh.features.agents.registry import (
     register_locally,
 )
 from mesh.features.memory.handlers import comment_on
+from mesh.features.policy.spending import hard_budgets
 from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
+from mesh.features.tasks.hard_budgets import is_costly
 from mesh.features.tasks.ready import (
     explain,
     list_ready,
@@ -177,6 +180,18 @@ def _select(
     context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
 ) -> Choice:
     """Choose the task to try to claim next, and the seconds to wait before claiming it."""
+    node, accept = context.node, task_filter.accept or (lambda _: True)
+    choose = partial(_best, context, will_retry=will_retry, is_stealing=is_stealing)
+    if hard_budgets(node):
+        cheap = evolve(task_filter, accept=lambda task: accept(task) and not is_costly(node, task))
+        if (choice := choose(cheap))[0] is not None:
+            return choice
+    return choose(task_filter)
+
+
+def _best(
+    context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
+) -> Choice:
     node, available = context.node, offers(context, task_filter)
     if is_stealing:
         return available.elsewhere()

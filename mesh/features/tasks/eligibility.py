@@ -26,6 +26,7 @@ from mesh.features.policy.plans import Plan, plan_at
 from mesh.features.policy.spending import spending_on
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
+from mesh.features.tasks.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.returns import turn_obstacle
@@ -115,12 +116,11 @@ def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     Validation subtasks are exempt, since the work that they verify has already been paid for,
     unless an agent reviews it.
     """
-    checked = checked_task(context.node.replica.store, task_id)
-    if checked is not None and not review_gates(context, checked):
-        return None
-    spent = tuple(
-        spending.subtree for spending in spending_on(context.node, task_id) if spending.is_exhausted
-    )
+    budgets = [] if is_free(context, task_id) else spending_on(context.node, task_id)
+    hard = [spending for spending in budgets if spending.budget.is_hard]
+    if hard and (obstacle := hard_obstacle(context, task_id, hard)):
+        return obstacle
+    spent = tuple(spending.subtree for spending in budgets if spending.is_exhausted)
     return (
         Obstacle(WaitReason.BUDGET, "is blocked by the exhausted budget of", spent)
         if spent

@@ -1,4 +1,4 @@
-"""Pausing a subtree: its tasks are no longer offered, and those that are running finish."""
+"""Pausing a subtree: its tasks are no longer offered, and running ones finish or stop."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from capability.ops import NS_PLAIN
 from mesh.core.errors import Denied, Precondition
 from mesh.core.writes import SetRegister, Write
 from mesh.features.policy.edits import speaks_for_person
+from mesh.features.tasks.brake import Braking, braking, is_braked
 from mesh.features.tasks.breakdown import require_approved
+from mesh.features.tasks.hard_budgets import ALLOWED, whole_limits
 from mesh.operations.args import PauseArgs, ResumeArgs
 from mesh.operations.context import Context
 from mesh.worknode.kinds import KindRegistry
@@ -23,14 +25,14 @@ from mesh.worknode.view import WorknodeSummary, kind_of
 _LIMIT = "agents_max"
 
 
-class Paused(WorknodeSummary):
+class Paused(WorknodeSummary, Braking):
     """The response of `mesh pause`: the item, and how many of its tasks are still claimed."""
 
     running: int
 
 
 async def pause(context: Context, args: PauseArgs) -> Paused:
-    """Stop offering the tasks at and below an item to agents; running tasks continue."""
+    """Stop offering the tasks at and below an item to agents."""
     replica = context.node.replica
     store, target = replica.store, resolve(replica, args["node"])
     kind = kind_of(store, target)
@@ -70,8 +72,9 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
             writes.append(status_write(target, "paused"))
         await context.submit(writes)
     claimed = context.node.tasks.claimed()
-    running = sum(target == task or target in ancestors_of(store, task) for task in claimed)
-    return {**context.response(target), "running": running}
+    running = [task for task in claimed if target == task or target in ancestors_of(store, task)]
+    more: Braking = await braking(context, running) if brake else {}
+    return {**context.response(target), "running": len(running), **more}
 
 
 async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
@@ -82,6 +85,14 @@ async def resume(context: Context, args: ResumeArgs) -> WorknodeSummary:
     fields = read_fields(replica, target)
     record = to_json(fields.register(NS_PLAIN, PAUSE))
     writes: list[Write] = []
+    is_person = speaks_for_person(context, target)
+    if is_braked(context.node, target) and not is_person:
+        raise Denied(
+            "an agent that works on a task cannot resume what a person has stopped with --now",
+            hint="ask a person: mesh ask",
+        )
+    if is_person and record is None and whole_limits(context.node, target):
+        writes.append(SetRegister(target, *ALLOWED, context.node.now().wall_ms))
     if isinstance(record, dict):
         limit = context.node.tasks.limit(target)
         writes += [

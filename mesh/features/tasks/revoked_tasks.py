@@ -32,7 +32,7 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     )
     is_paused = result["done"] and args["pause"]
     for task in tasks if is_paused else ():
-        await pause(context, {"node": id_text(task)})
+        await pause(context, {"now": False, "node": id_text(task)})
     listed = [reference(context.node.replica, task) for task in tasks]
     return {**result, "tasks": listed, "paused": is_paused}
 

@@ -8,6 +8,7 @@ costs one search per line, and a new task wakes one worker.
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Callable
 from contextlib import ExitStack, closing
@@ -24,13 +25,16 @@ from mesh.core.errors import Denied, Unavailable, Unknown
 from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
+from mesh.features.policy.spending import is_hard
 from mesh.features.tasks import takers
 from mesh.features.tasks.claim_outcomes import claim_state, is_called_off, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
 from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.instructions import corrections_of
+from mesh.features.tasks.metering import note_worker
 from mesh.features.tasks.ready import count
+from mesh.features.tasks.run_stops import Jobs, stop_reason
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.first_sync import is_catching_up
@@ -90,6 +94,8 @@ class WorkerStatus(TypedDict):
     has_result: NotRequired[bool]
     #: The keys of the task's messages that were sent with `--now`, if it has any.
     urgent: NotRequired[list[str]]
+    #: Why the run must stop, although its claim is held.
+    stop: NotRequired[str]
 
 
 class Recalled(TypedDict):
@@ -164,10 +170,12 @@ class _Waiter:
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
             self._selected.clear()
+            wanted = evolve(task_filter, accept=self._accept(), remembers=True)
+            node.services.get(Jobs).note(self.context.session, wanted)
             try:
                 view = await claim_best(
                     self.context,
-                    evolve(task_filter, accept=self._accept(), remembers=True),
+                    wanted,
                     options,
                     will_retry=True,
                     on_selected=self._on_selected,
@@ -294,6 +302,7 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     await refresh_backlog(context.node, TimeSlices(context.node))
     await context.node.settled()
     _note_filter(context, args)
+    await note_worker(context, args["under"])
     if (held := held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)
@@ -352,6 +361,8 @@ async def status(context: Context, args: WorkerStatusArgs) -> WorkerStatus:
         if _has_claimed(context, task):
             context.services.get(WorkerQueue).withhold(task, _RUNNING_S)
     found = _status(context, task, state)
+    if state is ClaimState.HELD and not args["finished"] and (why := stop_reason(context, task)):
+        found["stop"] = why
     return {**found, "has_result": True} if has_result(context, task) else found
 
 
@@ -374,10 +385,17 @@ async def watch(context: Context, args: WorkerWatchArgs) -> WorkerStatus:
                 await node.settled()
                 state = claim_state(context, task, args["attempt"])
                 command.depends_on = frozenset(lineage(node.replica.store, task))
-                if (found := _status(context, task, state)) != told:
+                found = _status(context, task, state)
+                if state is ClaimState.HELD and (why := stop_reason(context, task)):
+                    # A released worker reads only the state. It then ends the command, and gives
+                    # the claim up when its next request returns it.
+                    found = {"state": ClaimState.WITHDRAWN, "stop": why}
+                if found != told:
                     told = found
                     await context.emit(found)
-                await command.wake.wait()
+                # Spending changes without any change of the task.
+                with trio.move_on_after(_POLL_S if is_hard(node.replica.store, task) else math.inf):
+                    await command.wake.wait()
         if not command.is_finished:
             # Until the worker has opened its next stream.
             context.services.get(WorkerQueue).withhold(task, _RUNNING_S)

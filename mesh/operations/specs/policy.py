@@ -34,7 +34,8 @@ _ITEM: Final = Argument(
 )
 _BUDGET: Final = (
     "`of, period_s, limits, used, unpriced_runs, percent, state`; `limits` and `used` have "
-    "`runs, tokens, cost_usd`, and `state` is `ok`, `warning` or `exhausted`"
+    "`runs, tokens, cost_usd`, and `state` is `ok`, `warning` or `exhausted`; a hard budget also "
+    "has `hard, estimated_cost_usd, out_of_reach`"
 )
 
 GATES: Final = Family(
@@ -403,7 +404,7 @@ _REMOVE: Final = Operation(
     errors=(MISSING, (5, "it has no budget"), DENIED),
 )
 
-_RECORD: Final = Operation(
+RECORD: Final = Operation(
     "usage_record",
     "mesh.features.policy.budgets:record_usage",
     (
@@ -438,6 +439,9 @@ _RECORD: Final = Operation(
             help="Flag the task: paid credits served after a subscription's allowance.",
         ),
         Argument("partial", "flag", default=False, help="Mark the totals as lower bounds."),
+        _count("priced_tokens", "The tokens that the cost is for, if not exactly these.")._replace(
+            is_cli_argument=False
+        ),
         _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),
     effect="write",
@@ -460,7 +464,7 @@ _CORRECT: Final = Operation(
     (
         *(
             argument
-            for argument in _RECORD.arguments
+            for argument in RECORD.arguments
             if argument.name in {"node", "input_tokens", "cached_tokens", "output_tokens", "cost"}
         ),
         _count("run", "The run's number in `mesh show`. Needed if there are several."),
@@ -469,7 +473,7 @@ _CORRECT: Final = Operation(
     help="Correct the cost or tokens that were recorded for a run.",
     text="The values replace what the agent has reported, in budgets and reports. Example: `mesh "
     "usage correct 4ozx --cost 0.42`.",
-    answer=_RECORD.answer,
+    answer=RECORD.answer,
     needs="PLAN",
     errors=(MISSING, (5, "the task has no such run"), DENIED),
 )
@@ -477,7 +481,7 @@ _CORRECT: Final = Operation(
 BUDGETS: Final = Family(
     "policy",
     "Cost and budgets",
-    (_SET, _SHOW, _REMOVE, _RECORD, _CORRECT),
+    (_SET, _SHOW, _REMOVE, RECORD, _CORRECT),
     groups=(
         ("budget", "Limit what a subtree may spend."),
         ("usage", "Record the model tokens and money that tasks use."),

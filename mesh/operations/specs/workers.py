@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import Argument, Family, Operation
-from mesh.operations.specs import tasks
+from mesh.operations.specs import policy, tasks
 
 _READY: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "ready")
 _PROCESS: Final = next(spec for spec in _READY.arguments if spec.name == "process")
@@ -90,8 +90,30 @@ FAMILY: Final = Family(
             help="Tell a worker whether it still has its claim on a task, or how the claim ended.",
             text="Until the command has ended, this node's workers are not offered the task.",
             answer="`state`: held, completed, delivered, failed, released, blocked, superseded or "
-            "withdrawn; `urgent`, if the task was sent messages with `now`",
+            "withdrawn; `urgent`, if the task was sent messages with `now`; `stop`, if the brake "
+            "or a hard budget stops the run",
             errors=(_MISSING,),
+        ),
+        Operation(
+            "worker_meter",
+            "mesh.features.tasks.metering:meter",
+            tuple(it for it in policy.RECORD.arguments if it.name not in {"session", "answer"}),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Tell the node what a running attempt has used so far.",
+            answer="`stop`, why the run must stop; `alone_s`, how long it may run without the node",
+            errors=(_MISSING,),
+        ),
+        Operation(
+            "worker_leave",
+            "mesh.features.tasks.metering:leave",
+            (),
+            effect="write",
+            acts=True,
+            is_command=False,
+            help="Give back the calling worker's shares of hard budgets.",
+            answer="null",
         ),
         Operation(
             "worker_watch",
@@ -213,7 +235,7 @@ FAMILY: Final = Family(
         Operation(
             "worker_abandon",
             "mesh.features.tasks.claim_outcomes:abandon",
-            (_TASK,),
+            (_TASK, Argument("stopped", bytes_max=800, help="Why the run was stopped on purpose.")),
             effect="write",
             acts=True,
             is_command=False,

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
+from mesh.worker.agents.requests import Request
 from mesh.worker.agents.transcript import (
     AgentError,
     Launch,
@@ -53,8 +54,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.is_compacted = True
         case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
             # These counts matter only if the run is cut short. Each content block repeats them.
-            if message != transcript.counted:
-                transcript.counted = message
+            if message not in transcript.counted:
+                transcript.counted.append(message)
                 _add_usage(transcript, usage)
         case {"type": "result"}:
             _read_result(transcript, event)
@@ -103,6 +104,14 @@ def _add_usage(transcript: Transcript, usage: object) -> None:
         cached=count(usage, "cache_read_input_tokens"),
         output=count(usage, "output_tokens"),
     )
+
+
+def _read_request(line: Mapping[str, Any]) -> Request | None:
+    match line:
+        case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
+            _add_usage(alone := Transcript(), usage)
+            return Request(message, alone.own)
+    return None
 
 
 def _lent(stored: Document) -> Document:
@@ -187,5 +196,6 @@ PROFILE: Final = Profile(
         # Not `memory/`, which it reads as instructions.
         r"[^/]+/[0-9a-f-]{36}(\.jsonl|/(subagents|tool-results)/.+)",
         lambda session: f"*/{session}*",
+        read_request=_read_request,
     ),
 )

@@ -16,6 +16,7 @@ from mesh.core.sessions import MCP_VARIABLES
 from mesh.observe.masking import COPIED_VARIABLE, is_secret_name
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
+from mesh.worker.agents.requests import Request
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
@@ -134,6 +135,21 @@ def _model(folder: Path, session: str) -> str | None:
     return name
 
 
+def _read_request(line: Mapping[str, Any]) -> Request | None:
+    match line:
+        case {"type": "turn_context", "payload": {"model": str(model)}}:
+            return Request("", model=model)
+        case {"payload": {"usage": usage, "thread_token_usage": totals}} | {
+            "payload": {"info": {"last_token_usage": usage, "total_token_usage": totals}}
+        }:
+            cached = count(usage, "cached_input_tokens")
+            fresh, output = count(usage, "input_tokens") - cached, count(usage, "output_tokens")
+            # The second form follows the request's tool calls, and is repeated. It has no id.
+            key = f"{count(totals, 'total_tokens')} {fresh} {output}"
+            return Request(key, Counts(max(0, fresh), cached, output))
+    return None
+
+
 def _lent(stored: Document) -> Document:
     tokens = stored.get("tokens")
     if not isinstance(tokens, dict):
@@ -197,5 +213,11 @@ PROFILE: Final = Profile(
     _read_event,
     resume=lambda session: ["resume", session, "-"],
     login=_LOGIN,
-    conversation=Conversation(".codex/sessions", r"[\d/]+rollout-[^/]+", _rollout, model=_model),
+    conversation=Conversation(
+        ".codex/sessions",
+        r"[\d/]+rollout-[^/]+",
+        _rollout,
+        model=_model,
+        read_request=_read_request,
+    ),
 )

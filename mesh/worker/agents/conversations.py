@@ -19,6 +19,7 @@ from typing import Final
 
 from attrs import frozen
 
+from mesh.worker.agents.requests import ReadRequest, Requests
 from mesh.worker.backoff import Backoff
 from mesh.worker.clock import Clock
 
@@ -52,6 +53,7 @@ class Conversation:
         own: Returns the glob for one session's files in *folder*; empty if it has none of its own.
         clean: Removes from a copy of *folder* what must not persist. Raises OSError.
         model: Finds the model of a session in *folder*, for an agent that does not print it.
+        read_request: Finds a request's usage in one line of those files.
     """
 
     folder: str
@@ -59,6 +61,13 @@ class Conversation:
     own: Callable[[str], str] = lambda _: ""
     clean: Callable[[Path], None] = whole_lines
     model: Callable[[Path, str], str | None] = lambda *_: None
+    read_request: ReadRequest = lambda _: None
+
+    def read_private(self, requests: Requests, home: Path) -> None:
+        """Read what a confined agent and its subagents have added in *home*. Raises OSError."""
+        for name, handle, status in self._files(home):
+            if name.endswith(".jsonl") and status.st_size <= BYTES_MAX:
+                requests.read(name, handle)
 
     @contextmanager
     def keeping(

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from mesh.worker.agents.conversations import Conversation
+from mesh.worker.agents.metering import Counts
+from mesh.worker.agents.requests import Request
 from mesh.worker.agents.transcript import (
     AgentError,
     Launch,
@@ -75,6 +77,15 @@ def auth_type(login: Login) -> str | None:
     return chosen[1] if chosen else None
 
 
+def _read_request(line: Mapping[str, Any]) -> Request | None:
+    match line:
+        case {"id": str(message), "tokens": dict(tokens), "model": str(model)}:
+            prompt, cached = count(tokens, "input"), count(tokens, "cached")
+            output = max(count(tokens, "total") - prompt, count(tokens, "output"))
+            return Request(message, Counts(max(0, prompt - cached), cached, output), model)
+    return None
+
+
 def _lack(login: Login, passed: Mapping[str, str]) -> str | None:
     match auth_type(login):
         case "gemini-api-key" if "GEMINI_API_KEY" not in f"{[*passed]}{login.text('.gemini/.env')}":
@@ -111,6 +122,9 @@ PROFILE: Final = Profile(
     hides_cut_off=True,
     login=_LOGIN,
     conversation=Conversation(
-        ".gemini/tmp", r"[^/]+/chats/.+", lambda session: f"*/chats/session-*-{session[:8]}.json*"
+        ".gemini/tmp",
+        r"[^/]+/chats/.+",
+        lambda session: f"*/chats/session-*-{session[:8]}.json*",
+        read_request=_read_request,
     ),
 )

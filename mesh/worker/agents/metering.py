@@ -50,6 +50,8 @@ class Meter:
 
     totals: Counts = NOTHING
     since: Counts = NOTHING
+    #: The tokens that the last charge's cost is for, which may include turns that had no cost.
+    priced_tokens: float = 0
 
     @classmethod
     def restore(cls, stored: object) -> Meter:
@@ -67,9 +69,13 @@ class Meter:
         """Return the usage of a turn that has reported its *own*, and perhaps new *totals*."""
         if totals is None:
             self.since = self.since.plus(own)
+            self.priced_tokens = 0 if own.cost_usd is None else own.tokens
             return own
         # The totals hold as much of what was charged before as leaves room for this turn.
         bases = (self.totals.plus(self.since), self.totals)
         base = next((b for b in bases if totals.tokens - b.tokens >= own.tokens), NOTHING)
+        used = totals.less(base).at_least(own)
+        earlier = self.since.tokens if base is bases[0] and self.since.cost_usd is None else 0
+        self.priced_tokens = 0 if used.cost_usd is None else used.tokens + earlier
         self.totals, self.since = totals, NOTHING
-        return totals.less(base).at_least(own)
+        return used

@@ -26,6 +26,8 @@ LINE_CHARACTERS_MAX: Final = 4_000_000
 #: is lost by ending it, and after, when a per-minute rate limit should be waited out.
 FIRST_RETRY_S_MAX: Final = 10.0
 RETRY_S_MAX: Final = 90.0
+#: How often the agent's usage is read while it runs.
+_METER_S: Final = 0.5
 _LABEL_CHARACTERS_MAX: Final = 64
 #: Everything up to the end of the last line that reports an error. Usage hints follow it.
 _UP_TO_ERROR: Final = re.compile(r".*^\W*error\b[^\n]*", re.IGNORECASE | re.DOTALL | re.MULTILINE)
@@ -82,6 +84,10 @@ class AgentRun:
     _meter: Meter = field(factory=Meter, init=False)
     #: The usage of the turns before this one.
     _used: Counts = field(default=NOTHING, init=False)
+    _priced_tokens: float = field(default=0, init=False)
+    #: The run's totals so far. It is replaced and never changed, since another thread reads it.
+    usage: Mapping[str, Any] = field(factory=dict, init=False)
+    _metered_s: float = field(default=0, init=False)
     _is_remembered: bool = field(default=False, init=False)
     _stdout: _Lines = field(factory=_Lines, init=False)
     _stderr: _Lines = field(factory=_Lines, init=False)
@@ -106,6 +112,7 @@ class AgentRun:
             self._resumed, task = last.id, self.session.place.parent.name
             self.command = self._turn(resuming(self.job.prompt, last.prompt, task), last.id)
             self._meter, self._may_start_again = Meter.restore(last.counted), True
+        self.usage = self._usage(NOTHING, 0)
 
     def feed(self, stream: Stream, text: str) -> None:
         transcript, reconnections = self.transcript, self.transcript.reconnections
@@ -116,6 +123,8 @@ class AgentRun:
         if not self._is_remembered:
             # Now, since the worker may be killed.
             self._remember()
+        if self.clock() >= self._metered_s + _METER_S:
+            self._read_meter()
         # The silence of an agent that reports each try may be a model that thinks.
         may_be_back = 0 < reconnections == transcript.reconnections
         if transcript.is_fatal and transcript.error is not None:
@@ -217,6 +226,8 @@ class AgentRun:
     def _turn(self, prompt: str, session: str | None = None) -> Command:
         """Begin a turn, in *session* or else in a new one."""
         last = self._charge()
+        if self.session:
+            self.session.requests(session).begin_turn()
         self.transcript = Transcript(
             session=session,
             model=last.model,
@@ -237,16 +248,55 @@ class AgentRun:
     def _charge(self) -> Transcript:
         """Add the usage of the turn that has ended to the run's, and return its transcript."""
         transcript = self.transcript
-        self._used = self._used.plus(self._meter.charge(transcript.own, transcript.totals))
+        self._used = self._used.plus(self._meter.charge(self._own(), transcript.totals))
+        self._priced_tokens += self._meter.priced_tokens
         self._remember()
         return transcript
 
-    def _remember(self) -> None:
+    def _own(self) -> Counts:
+        """Return this turn's usage. Until the agent has summed it up, its files know more."""
+        transcript = self.transcript
+        if self.session is None:
+            return transcript.own
+        requests = self.session.requests(transcript.session)
+        transcript.model = transcript.model or requests.model
+        return (
+            transcript.own
+            if transcript.totals or transcript.has_ended
+            else transcript.own.at_least(requests.used)
+        )
+
+    def _read_meter(self) -> None:
+        meter, self._metered_s = evolve(self._meter), self.clock()
+        used = self._used.plus(meter.charge(self._own(), self.transcript.totals))
+        if (usage := self._usage(used, self._priced_tokens + meter.priced_tokens)) != self.usage:
+            self.usage = usage
+            # The node logs this if the worker is killed, so no later run may charge it.
+            self._remember(meter)
+
+    def _usage(self, used: Counts, priced_tokens: float) -> dict[str, Any]:
+        session, model = self.transcript.session, self.transcript.model
+        fresh, cached, output = (count and round(count) for count in used[:3])
+        return {
+            **self.attempt,
+            "input_tokens": fresh,
+            "cached_tokens": cached,
+            "output_tokens": output,
+            "cost": used.cost_usd,
+            **(
+                {} if priced_tokens in {0, used.tokens} else {"priced_tokens": round(priced_tokens)}
+            ),
+            "agent": self.profile.name,
+            "agent_session": session and session[:_LABEL_CHARACTERS_MAX],
+            "model": model and model[:_LABEL_CHARACTERS_MAX],
+        }
+
+    def _remember(self, meter: Meter | None = None) -> None:
         """Keep this session for the next run. One without a response replaces no other."""
         transcript = self.transcript
         is_worth_it = self._probed is None and (transcript.has_begun or self._is_remembered)
         if self.session and transcript.session and is_worth_it:
-            self.session.remember(transcript.session, self._meter)
+            self.session.remember(transcript.session, meter or self._meter)
             self._is_remembered = True
 
     def _leave_session(self) -> None:
@@ -283,17 +333,9 @@ class AgentRun:
             report, has_no_verdict = self._refused(), False
         self._charge()
         self._leave_session()
-        fresh, cached, output = (count and round(count) for count in self._used[:3])
         usage = {
-            **self.attempt,
-            "input_tokens": fresh,
-            "cached_tokens": cached,
-            "output_tokens": output,
-            "cost": self._used.cost_usd,
+            **self._usage(self._used, self._priced_tokens),
             "seconds": round(self.clock() - self._started_s, 3),
-            "agent": self.profile.name,
-            "agent_session": transcript.session and transcript.session[:_LABEL_CHARACTERS_MAX],
-            "model": transcript.model and transcript.model[:_LABEL_CHARACTERS_MAX],
             "no_verdict": has_no_verdict or None,
             "overage": transcript.is_overage or None,
             "partial": transcript.omits_usage or None,

@@ -13,13 +13,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import define, evolve, frozen
+from attrs import define, evolve, field, frozen
 
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import FILES, SessionRecord
 from mesh.worker import confinement
 from mesh.worker.agents.metering import Meter
 from mesh.worker.agents.models import Purpose
+from mesh.worker.agents.requests import Requests
 from mesh.worker.agents.transcript import Profile
 from mesh.worker.clock import Clock
 from mesh.worker.confinement import STATE_VARIABLE
@@ -43,6 +44,27 @@ class Session:
     #: What takes the resumed session back to the agent's default model.
     model_option: tuple[str, ...] = ()
     _is_saved: bool = True
+    #: The private home of a confined agent, while it runs.
+    _home: Path | None = None
+    _requests: Requests = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._requests = Requests(self.profile.conversation.read_request)
+
+    def requests(self, session: str | None) -> Requests:
+        """Read what the agent has noted about its requests in *session* since the last call."""
+        conversation, folder = self.profile.conversation, self._conversations
+        if not (session and _ID.fullmatch(session) and (own := conversation.own(session))):
+            return self._requests
+        with suppress(OSError):
+            if self._home is not None:
+                conversation.read_private(self._requests, self._home)
+                return self._requests
+            for found in [folder] if self.record.is_confined else folder.glob(own):
+                for path in found.rglob("*.jsonl") if found.is_dir() else [found]:
+                    with path.open("rb") as file:
+                        self._requests.read(str(path.relative_to(folder)), file.fileno())
+        return self._requests
 
     @property
     def environment(self) -> Mapping[str, str]:
@@ -59,7 +81,11 @@ class Session:
 
         kept = self.place / FILES
         with self.profile.conversation.keeping(kept, home, clock=self.clock, warn=warn):
-            yield
+            self._home = home
+            try:
+                yield
+            finally:
+                self._home = None
 
     def remember(self, session: str, meter: Meter) -> None:
         """Have the next run resume *session*, for which *meter* has been charged."""

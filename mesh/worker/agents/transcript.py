@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
@@ -19,6 +20,7 @@ from mesh.worker.sandbox.logins import Login
 #: Of a longer answer, the end is kept.
 ANSWER_CHARACTERS_MAX: Final = 200_000
 REFUSALS_MAX: Final = 20
+_COUNTED_MAX: Final = 256
 _STATE: Final = Conversation(STATE_FOLDER, ".+", clean=lambda _: None)
 
 _LOGIN: Final = re.compile(
@@ -140,8 +142,8 @@ class Transcript:
     has_responded: bool = False
     has_ended: bool = False
     is_fatal: bool = False
-    #: The message or step that was counted last, for agents that repeat its usage.
-    counted: str | None = None
+    #: The messages that were counted last. Their usage is repeated, and subagents take turns.
+    counted: deque[str] = field(factory=lambda: deque(maxlen=_COUNTED_MAX))
     aborted: str | None = None
     omits_usage: bool = False
     #: Whether the agent has replaced its conversation with a summary.

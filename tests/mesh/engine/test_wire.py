@@ -32,6 +32,7 @@ from mesh.gossip import messages as m
 from mesh.replica.bootstrap.sender import BootstrapData, BootstrapRequest, RangeRequest
 from mesh.swarm.confirmations import Seen, Written
 from mesh.swarm.heartbeats import Beat
+from mesh.swarm.meters import Totals
 from mesh.swarm.progress import TASKS_MAX, Report
 from mesh.swarm.relays import Relay
 from mesh.transfer.messages import Chunk, Locate, Read
@@ -183,6 +184,10 @@ CASES: dict[str, tuple[Message, list[object]]] = {
     "read": (Read((A, B), 300, b"\x00f", 70_000, 9), [26, [A, B], 300, b"\x00f", 70_000, 9]),
     "chunk": (Chunk((A, B), 300, 70_000, b"data"), [27, [A, B], 300, 70_000, b"data"]),
     "chunk_missing": (Chunk((A, B), 300, None, b""), [27, [A, B], 300, None, b""]),
+    "totals": (
+        Totals(A, 300, ((LOT, 2, 70_000, 40),), b"s" * 64),
+        [35, A, 300, [[LOT, 2, 70_000, 40]], b"s" * 64],
+    ),
     "report": (
         Report(A, 300, is_full=True, items=((LOT, 70_000, 40),), signature=b"s" * 64),
         [34, A, 300, True, [[LOT, 70_000, 40]], b"s" * 64],
@@ -232,13 +237,13 @@ def test_message_round_trips(name: str) -> None:
 @pytest.mark.parametrize("name", CASES)
 def test_only_routine_gossip_is_recognized_as_broadcast(name: str) -> None:
     message = CASES[name][0]
-    expected = isinstance(message, m.Push | m.Have | Beat | Report)
+    expected = isinstance(message, m.Push | m.Have | Beat | Report | Totals)
     assert is_broadcast(encode_message(message)) == expected
 
 
 def test_every_message_class_has_one_tag_and_one_case() -> None:
     assert {type(message) for message, _ in CASES.values()} == set(TAGS)
-    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33, 34]
+    assert sorted(TAGS.values()) == [*range(1, 28), 32, 33, 34, 35]
 
 
 @pytest.mark.parametrize("tag", [0, 99, 200, 2**40])

@@ -1,0 +1,107 @@
+"""What a hard budget means for one task: whether it may start, and whether others go first."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAN
+from crdt.hlc import milliseconds
+from mesh.features.agents.claim_views import current_delivery
+from mesh.features.agents.usage import counted_runs
+from mesh.features.policy.gates import review_gates
+from mesh.features.policy.running_totals import unlogged
+from mesh.features.policy.spending import UNITS, WARNING_SHARE, Spending, is_hard, spending_on
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.token_scope import is_within
+from mesh.worknode.delivery import ATTESTED
+from mesh.worknode.gates import check_id, checked_task
+from mesh.worknode.obstacles import Obstacle, WaitReason
+from mesh.worknode.reading import read_fields
+from mesh.worknode.stage import Stage
+
+#: The register by which `mesh resume` lets a task use a whole limit once more.
+ALLOWED: Final = (NS_PLAN, "_budget_allowed")
+#: A task that has used this much of a limit, or of its machine's share, lets the others go first.
+COSTLY_SHARE: Final = 0.25
+#: New work waits this long for a review that no reviewer takes. A guess.
+_REVIEWER_MS: Final = 600_000
+USED_WHOLE: Final = (
+    "has used a whole limit by itself, and waits for a person; the budget is that of"
+)
+_AFTER_REVIEWS: Final = "waits for reviews, since little is left of the budget of"
+_APART: Final = "waits for machines that are out of reach, which may be spending the budget of"
+
+
+def is_free(context: Context, task: WorknodeId) -> bool:
+    """Whether a task only runs the commands of gates, on work that has been paid for."""
+    checked = checked_task(context.node.replica.store, task)
+    return checked is not None and not review_gates(context, checked)
+
+
+def hard_spending(node: Node, task: WorknodeId) -> list[Spending]:
+    budgets = spending_on(node, task) if is_hard(node.replica.store, task) else ()
+    return [spending for spending in budgets if spending.budget.is_hard]
+
+
+def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
+    """Return what a task's own runs have used, in any period, since a person last allowed it."""
+    since = read_fields(node.replica, task).stamp(*ALLOWED)
+    runs = [run for run in counted_runs(node.replica, task) if run.claim.hlc > since]
+    more = [it for it in unlogged(node) if it.task == task] if runs else []
+    tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
+    cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
+    # A run is not stopped for having started, and a stop counts against no limit on reruns.
+    ended = sum(
+        run.end is not None and not (run.reported.stopped and run.reported.tokens) for run in runs
+    )
+    return dict(zip(UNITS, (ended, tokens, cost), strict=True))
+
+
+def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
+    """Return the hard budgets of which *task* alone has used a whole limit."""
+    budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
+    used = _used_by(node, task) if budgets else {}
+    return tuple(
+        spending.subtree
+        for spending in budgets
+        if any(0 < limit <= used[unit] for unit, limit in spending.budget.limits.items())
+    )
+
+
+def is_costly(node: Node, task: WorknodeId) -> bool:
+    """Whether a task runs only while nothing else can."""
+    budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
+    used = _used_by(node, task) if budgets else {}
+    return any(
+        used[unit]
+        >= max(1, COSTLY_SHARE * (spending.shares[-1].amounts[unit] if spending.shares else limit))
+        for spending in budgets
+        for unit, limit in spending.budget.limits.items()
+    )
+
+
+def hard_obstacle(context: Context, task: WorknodeId, budgets: list[Spending]) -> Obstacle | None:
+    """Return what keeps a task from starting below its hard *budgets*, apart from exhaustion."""
+    if whole := whole_limits(context.node, task):
+        return Obstacle(WaitReason.BUDGET, USED_WHOLE, whole)
+    is_review = checked_task(context.node.replica.store, task) is not None
+    for spending in budgets:
+        if spending.share < 1 <= spending.taken():
+            return Obstacle(WaitReason.BUDGET, _APART, (spending.subtree,))
+        is_near = WARNING_SHARE <= spending.taken() < 1
+        if is_near and not is_review and _has_review(context, spending.subtree):
+            return Obstacle(WaitReason.BUDGET, _AFTER_REVIEWS, (spending.subtree,))
+    return None
+
+
+def _has_review(context: Context, subtree: WorknodeId) -> bool:
+    node, store = context.node, context.node.replica.store
+    for task in node.tasks.parked(Stage.REVIEW):
+        delivery = current_delivery(node.replica, task) if is_within(store, task, subtree) else None
+        if delivery and ATTESTED in delivery.missing and review_gates(context, task):
+            is_recent = node.now().wall_ms < milliseconds(delivery.hlc) + _REVIEWER_MS
+            if is_recent or store.task_state(check_id(task, delivery.attempt)).holder:
+                return True
+    return False

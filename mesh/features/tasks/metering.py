@@ -1,0 +1,158 @@
+"""
+The node's part in metering: it takes its workers' readings, gossips them, and logs them rarely.
+
+It also publishes where its workers work, which gives this machine its shares of hard budgets.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import Final, TypedDict
+
+from attrs import asdict
+
+from capability.ids import WorknodeId
+from capability.permissions import WRITE
+from crdt.classes import define
+from mesh.core.errors import Denied
+from mesh.core.sessions import process_in, read_process
+from mesh.core.workers import ClaimState
+from mesh.features.agents.authority import permission_filter
+from mesh.features.agents.registry import profile_writes
+from mesh.features.agents.usage import Reported, report_write
+from mesh.features.policy.budget_shares import WORKERS, BudgetShares, silence_s_max, workers_of
+from mesh.features.policy.budgets import usage_report
+from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
+from mesh.features.policy.spending import hard_budgets, is_hard, spending_on
+from mesh.features.tasks.claim_outcomes import claim_state
+from mesh.features.tasks.run_stops import stop_reason
+from mesh.node.node import Node
+from mesh.node.polling import poll
+from mesh.observe.processes import is_running
+from mesh.operations.args import WorkerLeaveArgs, WorkerMeterArgs
+from mesh.operations.context import Context
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.storage.worker_registry import registrations
+from mesh.worknode.resolve import resolve
+from mesh.worknode.text import id_text
+
+_PASS_S: Final = 1.0
+#: Workers of one machine, so that they fit in one field.
+_WORKERS_MAX: Final = 64
+
+
+class Allowance(TypedDict):
+    """Why a run must stop, if so, and how long it may go on without its node; None is for ever."""
+
+    stop: str | None
+    alone_s: float | None
+
+
+@define
+class _Workers:
+    """The subtree of each of this machine's workers, by process."""
+
+    under: dict[str, WorknodeId]
+
+
+def _workers(node: Node) -> dict[str, WorknodeId]:
+    return node.services.get(_Workers, lambda: _Workers(workers_of(node, node.node_key))).under
+
+
+async def note_worker(context: Context, under: str | None) -> None:
+    """Give the caller's machine its shares, before the caller can start anything."""
+    workers, process = _workers(context.node), process_in(context.session)
+    if process is not None and process.text() not in workers:
+        workers[process.text()] = context.subtree(under)
+        await _publish_workers(context.node)
+
+
+async def leave(context: Context, _: WorkerLeaveArgs) -> None:
+    """Give back the shares of the calling worker, and of those that died before it."""
+    workers, own = _workers(context.node), process_in(context.session)
+    for text in list(workers):
+        if (process := read_process(text)) is None or process == own or not is_running(process):
+            del workers[text]
+    await _publish_workers(context.node)
+
+
+async def _publish_workers(node: Node) -> None:
+    workers = _workers(node)
+    ended = [text for text in workers if not ((it := read_process(text)) and is_running(it))]
+    # A killed worker is usually started again. It keeps its share until its registration is pruned.
+    killed = {it.process.text() for it in registrations(node.home.path)} if ended else set()
+    for text in set(ended) - killed:
+        del workers[text]
+    wanted = dict([*workers.items()][-_WORKERS_MAX:]) if hard_budgets(node) else {}
+    if wanted != workers_of(node, node.node_key):
+        value = {process: id_text(under) for process, under in wanted.items()}
+        try:
+            await node.submit(
+                profile_writes(node.replica, WORKERS, value or None, node_name=node.name)
+            )
+            BudgetShares.of(node).is_unpublished = False
+        except Denied:
+            BudgetShares.of(node).is_unpublished = True
+        await node.settled()
+
+
+async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
+    node, totals = context.node, context.services.get(RunningTotals)
+    task = resolve(node.replica, args["node"])
+    attempt, report = await usage_report(context, task, args)
+    reading = Reading(Reported(), node.now().mono_ms, is_hard=False)
+    reading = totals.readings.setdefault((task, attempt), reading)
+    reading.usage.merge(report)
+    reading.is_hard = is_hard(node.replica.store, task)
+    await node.metered(totals.own)
+    await node.settled()
+    may_stop = reading.is_hard and not node.replica.store.worknodes[task].is_exclusive
+    # A command that has ended its claim by itself may go on spending.
+    is_lost = claim_state(context, task, attempt) is ClaimState.WITHDRAWN
+    return {
+        "stop": None if is_lost else stop_reason(context, task),
+        "alone_s": silence_s_max(node, node.node_key) if may_stop else None,
+    }
+
+
+async def keep_metering(node: Node) -> None:
+    """Run until cancelled."""
+    await poll(node, "metering", partial(settle, node), _PASS_S)
+
+
+async def settle(node: Node) -> None:
+    """Make one pass. Cost: O(this machine's runs, and members for each hard budget)."""
+    await refresh_backlog(node, TimeSlices(node, is_background=True))
+    await node.settled()
+    if _workers(node):
+        await _publish_workers(node)
+    totals = node.services.get(RunningTotals)
+    for (task, attempt), reading in list(totals.readings.items()):
+        claim, now_ms = node.tasks.claims.get(node.node_key, task), node.now().mono_ms
+        has_ended, is_due = (
+            claim is None or claim.attempt != attempt,
+            now_ms >= reading.logged_ms + LOG_MS,
+        )
+        is_last = has_ended and not reading.has_ended
+        if is_last or (is_due and (reading.is_hard or has_ended)):
+            await _log(node, task, attempt, reading.usage)
+            reading.logged_ms, reading.has_ended = now_ms, has_ended
+            if has_ended and not is_last:
+                totals.readings.pop((task, attempt), None)
+    for subtree in hard_budgets(node):
+        # This notes the contacts with other machines.
+        spending_on(node, subtree)
+    await node.metered(totals.own)
+
+
+async def _log(node: Node, task: WorknodeId, attempt: int, usage: Reported) -> None:
+    logged = node.services.get(RunningTotals).logged(node, task, node.node_key, attempt)
+    if (usage.tokens or 0) > (logged.tokens or 0):
+        report = {
+            name: it for name, it in asdict(usage).items() if it is not False and name != "at_ms"
+        }
+        as_validator = not permission_filter(Context(node, is_running=True), WRITE)(task)
+        with suppress(Denied):
+            await node.submit([report_write(task, attempt, report, as_validator=as_validator)])
+        await node.settled()

@@ -1,0 +1,128 @@
+"""
+Running totals: what the runs below hard budgets have used so far, gossiped outside the log.
+
+A node signs and sends all of its totals when one changes, at most once a second, and again with
+every heartbeat's period. They travel like progress. A reader counts only what exceeds the log's
+figures for the author's own claim, so the state hash never depends on them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from attrs import evolve
+
+from capability.form import Value, array, fixed, record, unsigned
+from capability.ids import WORKNODE_BYTES, NodeKey, WorknodeId
+from capability.keys import PUBLIC_BYTES, SIGNATURE_BYTES
+from crdt.classes import define, field, frozen
+from crdt.codec import encode_trusted
+from mesh.core.effects import Effect, Send
+from mesh.core.errors import ProtocolViolation
+from mesh.core.inputs import Metered, Now, RunTotal
+from mesh.core.limits import PEERS_MAX, SKEW_MS_MAX
+from mesh.core.ports import Peer
+from mesh.swarm.heartbeats import Beats
+from mesh.swarm.progress import DELTA_MS, TASKS_MAX
+
+#: Hello feature bit: the node relays `Totals`, and stops runs for a hard budget or the brake.
+FEATURE_METERS: Final = 512
+_DOMAIN: Final = b"worknode-mesh totals\0"
+
+
+@frozen
+class Totals:
+    """All running totals of one node. *number* grows, and is about its wall time in ms."""
+
+    author: NodeKey
+    number: int
+    runs: tuple[RunTotal, ...]
+    signature: bytes = b""
+
+    def signed_bytes(self, mesh_id: bytes) -> bytes:
+        return _DOMAIN + mesh_id + encode_trusted((self.author, self.number, self.runs))
+
+
+def read_totals(fields: tuple[Value, ...]) -> Totals:
+    """Decode the message's fields. Raises FormError."""
+    author, number, runs, signature = record(fields, 4, "totals")
+    return Totals(
+        NodeKey(fixed(author, PUBLIC_BYTES, "author")),
+        unsigned(number, "number"),
+        tuple(map(_read_run, array(runs, "runs", most=TASKS_MAX))),
+        fixed(signature, SIGNATURE_BYTES, "signature"),
+    )
+
+
+def _read_run(value: Value) -> RunTotal:
+    task, *numbers = record(value, 4, "run")
+    attempt, tokens, cost_micros = (unsigned(number, "total") for number in numbers)
+    return WorknodeId(fixed(task, WORKNODE_BYTES, "task")), attempt, tokens, cost_micros
+
+
+@define
+class Meters:
+    """Gossips this node's running totals, and keeps the latest of the others."""
+
+    beats: Beats
+    encode: Callable[[Totals], bytes]
+    own: tuple[RunTotal, ...] = ()
+    #: The least recent first. At most `PEERS_MAX`.
+    heard: dict[NodeKey, Totals] = field(factory=dict)
+    _links: dict[int, NodeKey] = field(factory=dict)
+    _number: int = 0
+    _sent_ms: int = -DELTA_MS
+    _has_news: bool = False
+
+    message_types: tuple[type, ...] = (Totals,)
+
+    def set_own(self, item: Metered, now: Now) -> list[Effect]:
+        self.own, self._has_news = item.runs, True
+        return self.tick(now)
+
+    def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:  # noqa: ARG002 - protocol
+        if peer.features & FEATURE_METERS:
+            self._links[link] = peer.key
+            self._has_news |= bool(self.own)
+        return []
+
+    def closed(self, link: int) -> None:
+        self._links.pop(link, None)
+
+    @property
+    def deadline(self) -> int | None:
+        if not self._links or not (self._has_news or self.own):
+            return None
+        return self._sent_ms + max(DELTA_MS, 0 if self._has_news else self.beats.beat_ms)
+
+    def tick(self, now: Now) -> list[Effect]:
+        if (due_ms := self.deadline) is None or now.mono_ms < due_ms:
+            return []
+        self._has_news, self._sent_ms = False, now.mono_ms
+        self._number = max(self._number + 1, now.wall_ms)
+        totals = Totals(self.beats.signer.public, self._number, self.own[-TASKS_MAX:])
+        signature = self.beats.signer.sign(totals.signed_bytes(self.beats.mesh_id))
+        return self._send(evolve(totals, signature=signature), source=None)
+
+    def handle(self, link: int, message: Totals, now: Now) -> list[Effect]:
+        """Store and relay a member's new totals. Raises ProtocolViolation for a bad signature."""
+        author, beats, known = message.author, self.beats, self.heard.get(message.author)
+        is_new = (known.number if known else -1) < message.number <= now.wall_ms + SKEW_MS_MAX
+        if not is_new or author == beats.signer.public or not beats.is_member(author, now):
+            return []
+        if not beats.verify(author, message.signed_bytes(beats.mesh_id), message.signature):
+            raise ProtocolViolation("the peer sent running totals with an invalid signature")
+        self.heard.pop(author, None)
+        self.heard[author] = message
+        if len(self.heard) > PEERS_MAX:
+            del self.heard[next(iter(self.heard))]
+        return self._send(message, source=link)
+
+    def _send(self, totals: Totals, *, source: int | None) -> list[Effect]:
+        data, spares = self.encode(totals), self.beats.relays.is_pruned
+        return [
+            Send(link, data)
+            for link, peer in self._links.items()
+            if link != source and peer != totals.author and not spares(link, totals.author)
+        ]

@@ -1,0 +1,136 @@
+"""Hard budgets with the real agents, by the model's own count. See `test_real_agents`."""
+
+from __future__ import annotations
+
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+import pytest
+
+from mesh.worker.agents.driver import PROFILES
+from tests.agents import programs
+from tests.agents.model import Model, Text, serving
+from tests.agents.test_real_agents import Sandbox, pytestmark, sandbox
+from tests.agents.test_sessions import REQUEST_TOKENS, confine
+from tests.cli.machine import Machine
+from tests.mesh.worker.git.projects import sh
+
+__all__ = ["pytestmark", "sandbox"]
+
+JOBS, LIMIT = 3, 18
+#: A request takes at least two heartbeats, so the bound is one request for each job.
+BEAT_S, REQUEST_S = 1, 2
+
+
+class Endless(Model):
+    """Lets no task finish until `may_finish`, and counts the requests that it answers."""
+
+    def __init__(self, agent):
+        super().__init__()
+        self.agent, self.may_finish, self.begun = agent, False, set()
+
+    def next_step(self, body, path):
+        if '"tools":[{' not in body.replace(" ", ""):
+            return Text("ok")
+        name = re.search(r"part-\d", body)[0]
+        if self.may_finish:
+            return Text("DONE: Wrote it.")
+        # On a busy machine, one agent might spend it all before the last has started.
+        self.begun.add(name)
+        until(lambda: len(self.begun) == JOBS)
+        self.requests.append(name)
+        return programs.shell(
+            self.agent, f"touch {name} && sleep {REQUEST_S}.0{len(self.requests)}"
+        )
+
+
+def until(condition):
+    deadline_s = time.monotonic() + 150
+    while not condition():
+        assert time.monotonic() < deadline_s
+        time.sleep(1)
+
+
+def listen(machines, first_port):
+    """Restart the nodes. At ports that are new to both, they do not find each other."""
+    for machine in machines:
+        machine.ok("down")
+    for port, machine in enumerate(machines, first_port):
+        machine.ok("up", "--listen", f"127.0.0.1:{port}", "--no-mdns", "--beat", str(BEAT_S))
+
+
+@pytest.mark.parametrize("is_apart", [False, True], ids=["connected", "partitioned"])
+@pytest.mark.parametrize("agent", PROFILES)
+def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, agent, is_apart):
+    machines = first, second = sandbox.machine, Machine(tmp_path / "second")
+    with ExitStack() as stack:
+        model = sandbox.model = stack.enter_context(serving(Endless(agent)))
+        stack.callback(second.end)
+        confine(sandbox)
+        sh(tmp_path, "git clone -q -c user.name=t -c user.email=t@example.com origin other")
+        listen([first], 7001)
+        ticket = first.ok("invite")["ticket"]
+        second.ok("join", ticket, "--listen", "127.0.0.1:7002", "--no-mdns", "--beat", str(BEAT_S))
+        first.ok("budget", "set", "/", "--tokens", str(LIMIT * REQUEST_TOKENS), "--hard")
+        # A session stays on its machine, so each machine has its own tasks.
+        places = {
+            it: first.ok("create", f"P{n}", "--kind", "project")["id"]
+            for n, it in enumerate(machines)
+        }
+        tasks = {
+            first.ok("create", f"part-{n}", "--under", places[it])["id"]: it
+            for n, it in enumerate((first, first, second))
+        }
+        for place in places.values():
+            first.ok("pause", place)
+        second.wait_for_sync()
+        pool = stack.enter_context(ThreadPoolExecutor())
+        other = Sandbox(second, model, sandbox.home, tmp_path / "other", "")
+        environments = [site.environment(agent) for site in (sandbox, other)]
+        for site, variables, more in zip(
+            (sandbox, other), environments, (("--sandbox", "--jobs", "2"), ()), strict=True
+        ):
+            words = (
+                "work",
+                "--agent",
+                agent,
+                "--land",
+                "main",
+                "--under",
+                places[site.machine],
+                *more,
+            )
+            run = pool.submit(site.machine.run, *words, cwd=site.repository, **variables)
+            run.add_done_callback(lambda it: print(it.result().stdout, it.result().stderr))
+            stack.callback(site.machine.run, "drain")
+        stack.callback(setattr, model, "may_finish", True)
+        until(lambda: all((it.home / "budget-shares.json").exists() for it in machines))
+        if is_apart:
+            listen(machines, 7003)
+        for machine, place in places.items():
+            machine.ok("resume", place)
+
+        def shown():
+            return [machine.ok("show", task) for task, machine in tasks.items()]
+
+        until(lambda: len(model.requests) >= LIMIT - JOBS)
+        until(lambda: all((it["wait"] or {}).get("code") == "budget" for it in shown()))
+        print(f"{agent}: {len(model.requests)} requests for a limit of {LIMIT}")
+        assert LIMIT <= len(model.requests) <= LIMIT + JOBS
+        assert bool(first.ok("budget", "show", "/")[0]["out_of_reach"]) == is_apart
+        if is_apart:
+            listen(machines, 7001)
+        model.may_finish = True
+        first.ok("budget", "set", "/", "--tokens", "1000000")
+        until(lambda: all(it["stage"] == "done" for it in shown()))
+        for task in shown():
+            assert {run["outcome"] for run in task["attempts"]} == {"released", "done"}
+            assert len({run["agent_session"] for run in task["attempts"]} - {None}) == 1
+        assert sh(tmp_path / "origin", "git ls-tree --name-only main").split() == sorted(
+            model.begun
+        )
+        # A request that is in flight at a stop may be missed, but none is counted twice.
+        counted = sum(task["usage"]["tokens"] for task in shown()) / REQUEST_TOKENS - JOBS
+        assert len(model.requests) - JOBS <= counted <= len(model.requests)

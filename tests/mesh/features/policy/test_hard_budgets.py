@@ -1,0 +1,298 @@
+"""Hard budgets and the brake, on real nodes in virtual time. The tests play the workers."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from mesh.api.socket.client import NodeError
+from mesh.core.workers import job_session
+from mesh.features.agents.prices import UNKNOWN_RATES
+from mesh.features.tasks import run_stops
+from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
+from mesh.node.clock import wall_ms
+from mesh.node.setup import prepare_join
+from mesh.observe.processes import identity
+from tests.nights import seams
+from tests.nights.nodes import Host, Network
+
+
+@pytest.fixture
+def mesh(tmp_path, monkeypatch, autojump_clock):
+    began_s, inline = time.time(), seams._without_thread
+    wall = SimpleNamespace(time_ns=lambda: int(1e9 * (began_s + autojump_clock.current_time())))
+    monkeypatch.setattr(seams.node_clock, "time", wall)
+    for module in (seams.calls, seams.inbox, seams.timeslice):
+        monkeypatch.setattr(module, "perf_counter", autojump_clock.current_time)
+    monkeypatch.setattr(trio.to_thread, "run_sync", inline)
+    monkeypatch.setattr(seams.commit_thread.Worker, "__call__", lambda _, *call: inline(*call))
+
+    @asynccontextmanager
+    async def start(names="a", tasks=1, **limits):
+        async with trio.open_nursery() as nursery:
+            await (network := Network()).start(nursery, {name: tmp_path / name for name in names})
+            first = network.hosts["a"]
+            await first.do("create", title="Shop", kind="project")
+            for number in range(tasks):
+                await first.do("create", title=f"t{number}", under="/Shop")
+            if limits:
+                await first.do("budget_set", node="/Shop", hard=True, **limits)
+            await network.agreement()
+            yield SimpleNamespace(network=network, nursery=nursery, **network.hosts)
+            nursery.cancel_scope.cancel()
+
+    return start
+
+
+class Job:
+    def __init__(self, host, number=1, **wanted):
+        self.host, self.session = host, job_session(number, identity(os.getpid()))
+        self.wanted, self.run, self.tokens, self.claimed = wanted, {}, 0, {}
+
+    async def do(self, operation, **arguments):
+        return await self.host.do(operation, session=self.session, **arguments)
+
+    async def claim(self):
+        self.claimed = await self.do("worker_claim", **self.wanted)
+        if task := self.claimed["task"]:
+            self.run, self.tokens = {"node": task["id"], "attempt": task["claim"]["attempt"]}, 0
+        return task and task["title"]
+
+    async def spend(self, tokens, **more):
+        self.tokens += tokens
+        return (await self.do("worker_meter", **self.run, input_tokens=self.tokens, **more))["stop"]
+
+    async def spend_all(self):
+        """Spend 10 tokens at a time until the node objects, and return the run's total."""
+        while not await self.spend(10):
+            assert self.tokens < 5_000
+        return self.tokens
+
+    async def stop(self):
+        await self.do("worker_status", **self.run, finished=True)
+        await self.do("worker_abandon", node=self.run["node"], stopped="told to")
+
+
+async def running(*hosts):
+    jobs = [Job(host, number) for number, host in enumerate(hosts, 1)]
+    for job in jobs:
+        assert await job.claim()
+    return jobs
+
+
+async def budget(host):
+    return (await host.do("report"))["hard_budgets"][0]
+
+
+async def part(it):
+    """Partition the network after a heartbeat, and wait until both sides know."""
+    await trio.sleep(17)
+    it.network.partitions += 1
+    await trio.sleep(24)
+
+
+async def test_it_stays_hard_with_the_limits_that_are_not_named_until_it_is_removed(
+    mesh, autojump_clock
+):
+    async with mesh(runs=7, per="week") as it:
+        view = await it.a.do("budget_set", node="/Shop", cost=3)
+        assert view["limits"] == {"runs": 7, "tokens": None, "cost_usd": 3}
+        assert (view["hard"], view["period_s"]) == (True, 604_800)
+        with pytest.raises(NodeError, match="cannot change a hard budget"):
+            await Job(it.a).do("budget_remove", node="/Shop")
+        await it.a.do("budget_remove", node="/Shop")
+        view = await it.a.do("budget_set", node="/Shop", tokens=1)
+        assert "hard" not in view and view["limits"]["runs"] is None
+        (job,) = await running(it.a)
+        assert await job.spend(99) is None
+
+
+async def test_totals_reach_peers_outside_the_log_and_are_logged_once_a_minute(
+    mesh, autojump_clock
+):
+    async with mesh("ab", tasks=2, tokens=1_000) as it:
+        one, other = await running(it.a, it.b)
+        await trio.sleep(40)  # Until the nodes have announced their workers.
+        before = it.a.calls.node.replica.table.last
+        for step in range(1, 27):
+            assert await one.spend(20) is None
+            await trio.sleep(5)
+            assert (await it.b.do("budget_show"))[0]["used"]["tokens"] == 20 * step
+        assert it.a.calls.node.replica.table.last - before == 2
+        assert await other.spend_all() == 480
+        await trio.sleep(2)
+        assert await one.spend(0)
+
+
+async def test_usage_outlives_a_worker_that_never_records_it(mesh, autojump_clock):
+    async with mesh() as it:
+        (job,) = await running(it.a)
+        await job.spend(70)
+        await job.do("release", node=job.run["node"])
+        await trio.sleep(2)
+        assert (await it.a.do("show", node="/Shop"))["usage"]["tokens"] == 70
+
+
+async def test_machines_that_are_apart_share_what_was_left_also_after_a_restart(
+    mesh, autojump_clock
+):
+    async with mesh("abc", tasks=2, tokens=1_000) as it:
+        one, other = await running(it.a, it.b)
+        await one.spend(400)
+        await part(it)
+        assert await one.spend(200) is None
+        await it.a.stop(is_abrupt=True)
+        await it.nursery.start(it.a.run)
+        assert (await one.spend_all(), await other.spend_all()) == (700, 300)
+        (share,) = (await budget(it.a))["out_of_reach"]
+        assert (share["name"], share["amounts"]["tokens"]) == ("b", 300)
+        await one.stop()
+        assert await one.claim() is None
+        assert "mesh forget" in (await it.a.do("show", node=one.run["node"]))["wait"]["hint"]
+        await it.a.do("forget", peer=share["node_id"][:8], everywhere=True)
+        assert await one.claim()
+
+
+@pytest.mark.full
+async def test_what_leaves_the_period_is_shared_too_and_shares_lapse(mesh, autojump_clock):
+    async with mesh("ab", tasks=2, tokens=1_000, per="200s") as it:
+        one, other = await running(it.a, it.b)
+        await one.spend(600)
+        await one.do("done", node=one.run["node"])
+        await trio.sleep(80)
+        await part(it)
+        assert await other.spend_all() == 200
+        await trio.sleep(90)
+        assert await other.spend_all() == 500
+        await trio.sleep(90)
+        assert (await budget(it.a))["out_of_reach"] == (await budget(it.b))["out_of_reach"] == []
+
+
+async def test_no_share_for_a_stopped_worker_another_project_or_an_ephemeral_member(
+    mesh, autojump_clock, tmp_path
+):
+    async with mesh("abc", tasks=2, tokens=100) as it:
+        await it.c.do("create", title="Other", kind="project")
+        ticket = (await it.a.do("invite", ephemeral=True))["ticket"]
+        prepare_join(tmp_path / "e", ticket, "e", wall_ms())
+        runner = it.network.hosts["e"] = Host("e", tmp_path / "e", it.network)
+        await it.nursery.start(runner.run)
+        await it.network.agreement()
+        one, brief = await running(it.a, runner)
+        assert await Job(it.b).claim() is await Job(it.c, under="/Other").claim() is None
+        await Job(it.b).do("worker_leave")
+        assert await brief.spend(0) is None
+        await part(it)
+        assert "cut off" in await brief.spend(0)
+        assert await one.spend_all() == 100
+
+
+async def test_a_costly_task_goes_on_only_while_nothing_else_can_run(mesh, autojump_clock):
+    async with mesh(tokens=1_000) as it:
+        (job,) = await running(it.a)
+        await it.a.do("create", title="small", under="/Shop", set=[["priority", "4"]])
+        for tokens, is_stopped in ((249, False), (1, True)):
+            await job.spend(tokens)
+            await trio.sleep(4)
+            assert bool(await job.spend(0)) == is_stopped
+        await job.stop()
+        assert await job.claim() == "small"
+        await job.do("done", node=job.run["node"])
+        assert await job.claim() == "t0"
+        assert await job.spend_all() == 750
+
+
+async def test_a_task_that_has_used_a_whole_limit_waits_for_a_person(mesh, autojump_clock):
+    async with mesh(tokens=100, per="10s") as it:
+        (job,) = await running(it.a)
+        await job.spend_all()
+        await job.stop()
+        await trio.sleep(15)
+        assert (await budget(it.a))["percent"] == 0 and await job.claim() is None
+        (cause,) = (await it.a.do("report"))["causes"]
+        assert cause["needs_person"] and "mesh resume" in cause["hint"]
+        await it.a.do("resume", node="/Shop/t0")
+        assert await job.claim() == "t0"
+
+
+async def test_reviews_come_before_new_work_near_the_limit_and_are_stopped_too(
+    mesh, autojump_clock
+):
+    async with mesh(tasks=2, tokens=100) as it:
+        await it.a.do("gate_add", name="read", review="Is it right?")
+        (job,), reviewer = await running(it.a), Job(it.a, 2, checks=True, runs_agent=True)
+        await job.spend(80)
+        await job.do("done", node=job.run["node"], commit="a" * 40)
+        assert await job.claim() is None
+        assert await reviewer.claim()
+        assert await reviewer.spend_all() == 20
+
+
+async def test_the_last_run_goes_on_until_it_has_reported_nothing_for_too_long(
+    mesh, autojump_clock, monkeypatch
+):
+    monkeypatch.setattr(run_stops, "UNMETERED_MS_MAX", 5_000)
+    async with mesh(tasks=2, runs=1) as it:
+        (job,) = await running(it.a)
+        assert await job.spend(0) is await Job(it.a, 2).claim() is None
+        await trio.sleep(6)
+        assert "no usage" in await job.spend(0)
+
+
+async def test_estimates_count_only_for_hard_budgets_until_the_cost_is_known(mesh, autojump_clock):
+    async with mesh(tasks=2, cost=100) as it:
+        await it.a.do("budget_set", node="/", cost=1)
+        known, unknown = await running(it.a, it.a)
+        for job, model in ((known, "openai/gpt-4o-2024-08-06"), (unknown, "our-own")):
+            await job.do("usage_record", **job.run, output_tokens=10**6, model=model)
+        hard, soft = await it.a.do("budget_show", node="/Shop")
+        assert (hard["estimated_cost_usd"], hard["used"]["cost_usd"]) == (10 + UNKNOWN_RATES[2], 0)
+        assert (hard["unpriced_runs"], soft["unpriced_runs"], soft["percent"]) == (0, 2, 0)
+        await unknown.do("usage_record", **unknown.run, cost=2)
+        assert (await budget(it.a))["percent"] == 12
+
+
+async def test_stops_count_against_no_limit_on_reruns(mesh, autojump_clock):
+    async with mesh() as it:
+        for _ in range(RERUNS_MAX[INTERRUPTED] + 2):
+            (job,) = await running(it.a)
+            assert job.claimed["releases"] == 0
+            await job.stop()
+        runs = (await it.a.do("show", node="/Shop/t0"))["attempts"]
+        assert {(run["outcome"], run["reason"]) for run in runs} == {
+            ("released", "stopped: told to")
+        }
+
+
+async def test_the_brake_stops_other_machines_and_names_what_goes_on(mesh, autojump_clock):
+    async with mesh("abc", tasks=3) as it:
+        near, _ = await running(it.b, it.c)
+        await it.a.do("ready", claim=True)
+        await it.a.do("voters_add", who="a")
+        await it.a.do("create", title="deploy", under="/Shop", exclusive=True)
+        (exclusive,) = await running(it.a)
+        await it.c.stop()
+        await it.a.do("pause", node="/Shop")
+        await trio.sleep(1)
+        assert await near.spend(0) is None
+        with pytest.raises(NodeError, match="cannot use --now"):
+            await near.do("pause", node="/Shop", now=True)
+        paused = await it.a.do("pause", node="/Shop", now=True)
+        assert await near.spend(0) and not await exclusive.spend(0)
+        assert (paused["stopping"], [one["name"] for one in paused["unreached"]]) == (1, ["c"])
+        assert {one["reason"] for one in paused["continuing"]} == {
+            "exclusive",
+            "no_worker",
+            "unreached",
+        }
+        with pytest.raises(NodeError, match="cannot resume"):
+            await near.do("resume", node="/Shop")
+        await near.stop()
+        assert await near.claim() is None
+        await it.b.do("resume", node="/Shop")
+        assert await near.claim() and not await near.spend(0)

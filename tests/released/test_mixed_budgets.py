@@ -1,0 +1,38 @@
+"""A released node obeys a hard budget as an ordinary one, and the brake names its runs."""
+
+import os
+
+import pytest
+
+from mesh.core.workers import job_session
+from mesh.observe.processes import identity
+from tests.released.mixed import converge, mixed_mesh
+
+pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
+
+
+def test_a_budget_stays_hard_beside_a_released_node(tmp_path):
+    with mixed_mesh(tmp_path, "0.4.0") as (new, old):
+        new.ok("create", "Shop", "--kind", "project")
+        own, other = (new.ok("create", title, "--under", "/Shop")["id"] for title in "ab")
+        new.ok("budget", "set", "/Shop", "--cost", "9", "--hard")
+        new.ok("grant", old.ok("status")["node_id"], "--role", "planning")
+        new.ok("claim", own)
+        new.ok("usage", "record", own, "--output-tokens", "100000")
+        new.ok("release", own)
+        converge(new, old)
+        assert old.ok("budget", "show")[0]["used"] == {"runs": 1, "tokens": 100_000, "cost_usd": 0}
+        old.ok("budget", "set", "/Shop", "--runs", "5")
+        old.ok("--session", job_session(1, identity(os.getpid())), "claim", other)
+        converge(new, old)
+        (budget,) = new.ok("budget", "show")
+        assert budget["hard"] and budget["limits"] == {"runs": 5, "tokens": None, "cost_usd": 9}
+        (going,) = new.ok("pause", "/Shop", "--now")["continuing"]
+        assert (going["id"], going["reason"]) == (other, "older_worker")
+        converge(new, old)
+        assert old.ok("ready") == []
+        old.ok("resume", "/Shop")
+        old.ok("budget", "remove", "/Shop")
+        converge(new, old)
+        assert [task["id"] for task in new.ok("ready")] == [own]
+        assert "hard" not in new.ok("budget", "set", "/Shop", "--runs", "5")
