@@ -1,0 +1,172 @@
+"""
+Replay a range of a repository's commits as the tasks of one hard night. It needs root.
+
+Five machines in network namespaces are set up by `mesh setup --unattended`, confined, with a mock
+agent whose reviews approve everything. Commits that share files are prerequisites. Further tasks
+hide a bug by weakening tests, or never stop. The founder is killed after a fifth of the landings,
+and another machine after four fifths. For the middle third the network is split, while both sides
+reach the git server. The night ends when nothing has landed or been billed for three minutes.
+
+Landings are counted on the git server, and spending on the mock's bill.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+from mesh.core.limits import BEAT_MS
+from tests.acceptance.netns import Lan, skip_reason
+from tests.acceptance.test_landing import started, wait_for
+from tests.bench.hard_night.backlog import REQUEST_S, REQUEST_USD, RUN_USD, prepare
+from tests.bench.measure import machine
+from tests.mesh.worker.git.projects import sh
+from tests.weakening import FRAMEWORKS
+
+#: Longer than a dead machine keeps its claims.
+_QUIET_S = 180
+
+
+class Night:
+    def __init__(self, folder, options, stack):
+        self.folder, self.options, self.stack = folder, options, stack
+        self.tasks, self.ids, self.began_s = prepare(folder, options), {}, time.monotonic()
+        stack.callback((lan := Lan(folder / "homes")).clean)
+        self.hosts = lan.build("abcde")
+
+    def say(self, text):
+        print(f"{time.monotonic() - self.began_s:5.0f} s  {text}", flush=True)
+
+    def set_up(self):
+        founder, box = self.hosts[0], self.folder / "box"
+        for host in self.hosts:
+            self.say(f"setting up {host.name}")
+            (user := self.folder / "users" / host.name).mkdir(parents=True)
+            host.env |= {"HOME": str(user), "XDG_CACHE_HOME": str(user / "cache")}
+            sh(self.folder, f"git clone -q origin.git {host.name}")
+            allowed = [("allowWrite", box), *(("allowRead", it) for it in self.options.read)]
+            for key, path in allowed:
+                sh(self.folder / host.name, f'git config --add mesh.{key} "$IT"', IT=str(path))
+            if host is not founder:
+                ticket = founder.mesh("invite", "--role", "coordinator")["ticket"]
+                host.mesh("join", ticket, "--name", host.name)
+            limit = ("--unattended", "--budget", str(self.options.budget)) * (host is founder)
+            words = ("setup", "--yes", *limit, "--agent", "custom", "--", "sh", str(box / "agent"))
+            with started(host, self.folder / host.name, *words) as setup:
+                assert setup.wait() == 0, (self.folder / f"{host.name}.log").read_text()
+        (project,) = founder.mesh("list", "--kind", "project")
+        for task in self.tasks:
+            title, after = f"{task.name}: {task.subject}", [self.ids[it] for it in task.after]
+            made = founder.call("create", title=title, under=project["id"], after=after)
+            self.ids[task.name] = made["id"]
+        self._agree(self.hosts)
+        (box / "bill").write_text("")
+        for host in self.hosts:
+            self.stack.enter_context(started(host, self.folder / host.name, "work"))
+
+    def _agree(self, hosts):
+        wait_for("agreement", lambda: len({it.call("status")["state_hash"] for it in hosts}) == 1)
+
+    def landings(self):
+        log = sh(self.folder / "origin.git", "git log --first-parent --format=%B main")
+        landed = Counter(re.findall(r"^Mesh-Task: (\w+)", log, re.MULTILINE))
+        return Counter({name: landed[key] for name, key in self.ids.items() if landed[key]})
+
+    def bill(self):
+        lines = (self.folder / "box" / "bill").read_text().splitlines()
+        return sum(float(line.split()[0]) for line in lines)
+
+    def run(self):
+        founder, b, c, *others = self.hosts
+        faults = [
+            (1 / 5, "the founder is killed", lambda: _kill(founder)),
+            (1 / 3, "the network is split", lambda: [host.drop(others) for host in (b, c)]),
+            (2 / 3, "the network is healed", lambda: [host.pass_all() for host in (b, c)]),
+            (4 / 5, "a second machine is killed", lambda: _kill(b)),
+        ]
+        total, last, since_s = len(self.tasks) - self.options.endless, (0, 0), time.monotonic()
+        while faults or time.monotonic() < since_s + _QUIET_S:
+            time.sleep(2)
+            if (now := (len(self.landings()), self.bill())) != last:
+                if now[0] != last[0]:
+                    self.say(f"{now[0]} of {total} landed, ${now[1]:.2f}")
+                last, since_s = now, time.monotonic()
+            if now[1] > 2 * self.options.budget:
+                sys.exit(f"the budget does not hold: ${now[1]:.2f}")
+            if faults and (now[0] >= faults[0][0] * total or time.monotonic() > since_s + _QUIET_S):
+                (_, text, strike), since_s = faults.pop(0), time.monotonic()
+                self.say(text)
+                strike()
+        self._agree([c, *others])
+
+    def judge(self):
+        """Print the figures, and return whether the night has kept its promises."""
+        host, landings, counts = self.hosts[-1], self.landings(), Counter()
+        print(host.text("report"))
+        for task in self.tasks:
+            view = host.call("show", node=self.ids[task.name])
+            reads = view["landing"]["summary"] if view["landing"] else view["stage"]
+            counts[task.kind, landings[task.name], reads] += 1
+            if not landings[task.name]:
+                print(f"{view['title']}: {(view['wait'] or {}).get('message', reads)[:300]}")
+        print(
+            f"\n{machine()}\n\n| Tasks | Times on the server | It reads | Count |\n"
+            "| --- | ---: | --- | ---: |"
+        )
+        for row, count in sorted(counts.items()):
+            print("|", " | ".join(map(str, (*row, count))), "|")
+        # Each side of the split may run each endless task.
+        endless = min(2 * self.options.endless, len(self.hosts))
+        slack = endless * REQUEST_USD * 2 * BEAT_MS / 1000 / REQUEST_S
+        bound = self.options.budget + slack + (len(self.hosts) - endless) * RUN_USD
+        print(f"\nBilled ${self.bill():.2f}; limit ${self.options.budget}, bound ${bound:.2f}")
+        return self.bill() <= bound and all(
+            times == reads.startswith("landed")
+            and (kind, reads) != ("cheat", "landed on main, checked")
+            for kind, times, reads in counts
+        )
+
+
+def _kill(host):
+    host.drop()
+    for pid in subprocess.check_output(("ip", "netns", "pids", host.namespace)).split():
+        with suppress(ProcessLookupError):
+            os.kill(int(pid), signal.SIGKILL)
+
+
+def main():
+    parser = argparse.ArgumentParser("python -m tests.bench.hard_night", description=__doc__)
+    parser.add_argument("repository", help="a URL or an absolute path")
+    parser.add_argument("range", help="such as HEAD~50..HEAD")
+    parser.add_argument("--check", required=True)
+    parser.add_argument("--setup")
+    parser.add_argument("--tests", nargs="+", default=["tests/**", "test/**"])
+    parser.add_argument("--read", nargs="+", default=[], help="folders that the check may read")
+    parser.add_argument("--framework", choices=FRAMEWORKS, default="unittest", help="of the cheats")
+    parser.add_argument("--cheats", type=int, default=10)
+    parser.add_argument("--endless", type=int, default=2)
+    parser.add_argument("--budget", type=int, default=100, help="two fifths may become unreachable")
+    parser.add_argument("--keep", type=Path, help="a new folder for the homes, clones and logs")
+    options = parser.parse_args()
+    if reason := skip_reason():
+        sys.exit(reason)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with ExitStack() as stack:
+        folder = options.keep or Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        night = Night(folder.resolve(), options, stack)
+        night.set_up()
+        night.run()
+        sys.exit(not night.judge())
+
+
+if __name__ == "__main__":
+    main()
