@@ -224,7 +224,7 @@ class TurnRunner:
         delivery, merger, repository = self.delivery, self.judge.merger, self._remote.repository
         tip = self._current_tip(claimed, after)
         if (landed := trailers.find_landing(repository, tip, delivery["key"])) is not None:
-            return self._found(*landed)
+            return self._found(*landed, before=next(iter(repository.parents_of(landed[0])), None))
         footing = self._footing = self.destination.footing(tip, delivery)
         ahead = Prediction(footing, footing)
         if predict and self._ahead:
@@ -348,7 +348,12 @@ class TurnRunner:
         flagged = check_files(
             remote.repository, self._tip, self._vetted.files, commands, self._merge
         )
-        old_tests = self._old_tests()
+        old_tests = self._old_tests(self._footing, self._merge)
+        if old_tests and old_tests["outcome"] == "failed" and delivery["is_repair"]:
+            files = old_tests["files"]
+            why = f"the repair passes only because it changes tests: {name_files(files)}"
+            hold_for_review(self._client, delivery, files, why, patch="old tests")
+            old_tests["reason"] = "a person approved this repair"
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
         outcome = "passed" if merger.check else "unchecked"
@@ -372,19 +377,14 @@ class TurnRunner:
             self.predictions.pushed(delivery, sent.commit, merger.tree_of(sent.commit))
         return sent
 
-    def _old_tests(self) -> OldTests | None:
-        """Run the old tests on the merge. Raises Held for a repair that fails them."""
+    def _old_tests(self, before: str, after: str) -> OldTests | None:
         delivery, expected = self.delivery, self.delivery.get("tests", [])
         patterns = [*self.judge.target.tests, *expected]
-        found = run_old_tests(self.judge, self._footing, self._merge, patterns)
+        found = run_old_tests(self.judge, before, after, patterns)
         if found is None:
             # If the worker has edited tests, the target has had the same edits since.
             return Finding("passed", (), ()).for_receipt() if expected else None
         reason = delivery.get("tests_reason") if found.failure else None
-        if found.failure and delivery["is_repair"]:
-            why = f"the repair passes only because it changes tests: {name_files(found.files)}"
-            hold_for_review(self._client, delivery, found.files, why, patch="old tests")
-            reason = "a person approved this repair"
         return {**found.for_receipt(), "reason": reason}
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
@@ -395,7 +395,7 @@ class TurnRunner:
         checked["project_check"] = project_check(self._remote.repository)
         self._client.call("landing_receipt", {**self._task, **what, **checked, **details})
 
-    def _found(self, commit: str, merged: str) -> Landed:
+    def _found(self, commit: str, merged: str, before: str | None = None) -> Landed:
         """End a turn whose work is on the target, after a check if no lander has made one."""
         if commit in self.delivery["receipts"]:
             return Landed(commit, merged)
@@ -408,7 +408,9 @@ class TurnRunner:
                 outcome = "failed" if run.has_failed else "passed"
                 if commit == self._tip:
                     self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
-        self._write_receipt(commit, outcome=outcome, found=True)
+        # The lander that pushed it may have died before anyone got its receipt.
+        old = self._old_tests(before, commit) if before and outcome == "passed" else None
+        self._write_receipt(commit, outcome=outcome, found=True, old_tests=old and as_pairs(old))
         later = "" if outcome == "unchecked" else f"; the check has since {outcome}"
         return Landed(commit, merged, f" (found there unchecked{later})")
 

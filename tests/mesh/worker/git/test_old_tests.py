@@ -111,8 +111,18 @@ def test_a_repair_that_deletes_the_failing_test_waits_for_a_person(shop, origin,
 
 
 def test_a_lander_that_runs_no_old_tests_is_flagged(shop, monkeypatch):
-    monkeypatch.setattr(TurnRunner, "_old_tests", lambda _: None)
+    monkeypatch.setattr(TurnRunner, "_old_tests", lambda *_: None)
     assert list(land(shop[0], CHEAT)[1]) == ["tests_not_run"]
+
+
+def test_a_landing_whose_receipt_was_lost_gets_the_old_tests_too(shop, origin):
+    member, _ = shop
+    commit = member.do(task := member.client.new("Task"), CHEAT).done_arguments["commit"]
+    merge = f"git merge -q --no-ff -m Task -m 'Mesh-Task: {task}' {commit}"
+    sh(origin.parent / "person", f"git pull -q; {merge}; git push -q")
+    member.land()
+    summary, flags = outcome(member, task)
+    assert (summary, list(flags)) == ("found on main unchecked, then passed", ["tests_unreviewed"])
 
 
 def test_without_the_key_a_removed_test_is_flagged_and_nothing_more_runs(shop, worker):
