@@ -25,6 +25,7 @@ from mesh.core.errors import LocalError, MeshError
 from mesh.core.excerpts import last_lines
 from mesh.observe.masking import MaskedStream, Masker
 from mesh.worker.agents.driver import AGENTS, PROFILES, AgentDriver
+from mesh.worker.agents.payers import who_pays
 from mesh.worker.agents.transcript import Launch
 from mesh.worker.confinement import Seat
 from mesh.worker.connection import Connection
@@ -62,7 +63,7 @@ _NOT_FOUND: Final = 127
 _LOGINS: Final = {
     "claude": "claude auth login",
     "codex": "codex login",
-    "gemini": "gemini, then /auth",
+    "gemini": "export GEMINI_API_KEY, and choose it with /auth; personal Google logins have ended",
     "opencode": "opencode auth login",
 }
 
@@ -376,13 +377,18 @@ class _Run:
         lack = self.sandbox.lack() if self.sandbox else None
         if self.sandbox is not None:
             self.sandbox.unlisted.clear()
+        payer, *advice = who_pays(AGENTS[name], self.repository.top) or [""]
         report = self.request(lander, tip, try_agent)
         if report.outcome is Outcome.DONE:
             found = (
                 f"{name} answers" if name in PROFILES else f"{words[0]} is there; it was not run"
             )
-            self.add(Finding("agent", True, found))
+            self.add(Finding("agent", True, "; ".join(filter(None, (found, payer)))))
+            for line in filter(None, (*advice, lack)):
+                self.app.note(printable(line))
             return
+        if payer:
+            self.app.note(printable(payer))
         remedies = {
             Fault.LOGIN: lack or f"log in: {_LOGINS.get(name)}",
             Fault.QUOTA: "its login works; wait for its quota, or use another account",
