@@ -23,6 +23,8 @@ WITHHELD: Final[dict[str, str]] = {}
 COPIED: Final[set[str]] = set()
 #: Names a file with those of one command, one on each line.
 COPIED_VARIABLE: Final = "MESH_TASK_MASK_FILE"
+#: Its name in a worktree's git directory.
+COPIED_FILE: Final = "mesh-secrets"
 #: Shorter values, such as `true`, would mask ordinary text.
 SECRET_CHARACTERS_MIN: Final = 8
 #: A stream is masked line by line. A line or key block is held back only up to this length.
@@ -87,8 +89,7 @@ class Masker:
         if listed := environment.get(COPIED_VARIABLE):
             with suppress(OSError):
                 plain.update(secret_lines(Path(listed).read_bytes().decode(errors="replace")))
-        values = sorted({*plain, *(json.dumps(value)[1:-1] for value in plain)})
-        self._patterns = [re.compile(text) for text in (*map(re.escape, values), *_FORMATS)]
+        self._values = {*plain, *(json.dumps(value)[1:-1] for value in plain)}
 
     def mask(self, text: str) -> str:
         parts, position = [], 0
@@ -105,7 +106,8 @@ class Masker:
         """
 
         def find(text: str) -> Iterator[tuple[int, int]]:
-            found = (match for pattern in self._patterns for match in pattern.finditer(text))
+            patterns = (*(re.escape(value) for value in self._values if value in text), *_FORMATS)
+            found = (match for pattern in patterns for match in re.finditer(pattern, text))
             return (match.span(0 if with_context else match.lastgroup or 0) for match in found)
 
         # A colour code may part a secret from the word before it, or stand in its middle.

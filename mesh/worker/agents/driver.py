@@ -14,6 +14,7 @@ from attrs import evolve, field, frozen
 
 from mesh.core.errors import MeshError
 from mesh.core.workers import ClaimState
+from mesh.observe.masking import COPIED_FILE, COPIED_VARIABLE
 from mesh.worker import confinement
 from mesh.worker.agents import claude, codex, custom, gemini, opencode, payers
 from mesh.worker.agents.jobs import Job, Work
@@ -92,7 +93,11 @@ class AgentDriver:
         command = Command(
             self.argv(folder, choice),
             profile.encode(job.prompt),
-            {**(session.environment if session else {}), **self._variables(choice)},
+            {
+                **(session.environment if session else {}),
+                **self._variables(choice),
+                **_mask_variable(folder),
+            },
             self.stall_s,
             Resident(choice.agent, session.keeping if session else nullcontext),
         )
@@ -138,6 +143,12 @@ class AgentDriver:
             self.requires_verdict,
             partial(_has_reported, assignment),
         )
+
+
+def _mask_variable(folder: Path) -> dict[str, str]:
+    """Reviewers and planners get copied files too."""
+    layout = Layout.of(folder)
+    return {COPIED_VARIABLE: str(layout.directory / COPIED_FILE)} if layout else {}
 
 
 def _has_reported(assignment: Assignment) -> bool:

@@ -51,7 +51,6 @@ _HOOK_FILES: Final = (
 )
 _MANIFEST: Final = "mesh-copies.json"
 _IGNORE: Final = "mesh-ignore"
-_SECRETS: Final = "mesh-secrets"
 _ORIGINALS: Final = "mesh-originals"
 
 
@@ -86,9 +85,17 @@ def copy_in(worktree: Worktree) -> None:
             shutil.copy(top / name, copy)
             if name in SETTINGS and confinement.is_confined():
                 _remove_forge_tokens(copy)
-    secrets = learn_secrets(worktree.repository, [*untracked, *tracked])
-    (directory / _SECRETS).touch(0o600)
-    (directory / _SECRETS).write_bytes("\n".join(secrets).encode())
+    list_secrets(worktree, [*untracked, *tracked])
+
+
+def list_secrets(worktree: Worktree, names: Iterable[str]) -> None:
+    """Like `learn_secrets`, also for the `mesh` of a command in *worktree*."""
+    secrets = learn_secrets(worktree.repository, names)
+    if secrets and (directory := worktree.git_directory()):
+        path = directory / masking.COPIED_FILE
+        path.touch(0o600)
+        known = path.read_bytes().splitlines()
+        path.write_bytes(b"\n".join(sorted({*known, *map(str.encode, secrets)})))
 
 
 def _remove_forge_tokens(copy: Path) -> None:
@@ -150,7 +157,7 @@ def environment(worktree: Worktree) -> dict[str, str]:
     inherited = os.environ.get("GIT_CONFIG_PARAMETERS", "")
     return {
         "GIT_CONFIG_PARAMETERS": f"{inherited} '{setting}'".strip(),
-        masking.COPIED_VARIABLE: str(directory / _SECRETS),
+        masking.COPIED_VARIABLE: str(directory / masking.COPIED_FILE),
     }
 
 
@@ -179,7 +186,7 @@ def remove_copies(worktree: Worktree) -> list[Path]:
         worktree.git.run("update-index", "--no-skip-worktree", "--", *tracked)
         worktree.git.run(*MECHANICAL, "checkout", "--", *tracked)
     (directory / _MANIFEST).unlink()
-    for name in (_IGNORE, _SECRETS):
+    for name in (_IGNORE, masking.COPIED_FILE):
         (directory / name).unlink(missing_ok=True)
     shutil.rmtree(directory / _ORIGINALS, ignore_errors=True)
     return edited

@@ -40,7 +40,7 @@ def prepare(
     except GitError as error:
         return ShellResult("git submodule update", 1, error.message)
     names = copies.listed(worktree.repository)
-    local_files.learn_secrets(worktree.repository, names)
+    local_files.list_secrets(worktree, names)
     # A task has them already, hidden from git.
     copies.copy_into(worktree, [] if use is Use.TASK else names)
     if not setup:

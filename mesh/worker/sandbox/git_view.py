@@ -27,6 +27,7 @@ from attrs import define, field
 
 from mesh.core import reflog
 from mesh.features.processes.bubblewrap import Mount
+from mesh.observe.masking import COPIED_FILE
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
 from mesh.worker.git.project_values import STATE_FILE
 from mesh.worker.sandbox.layout import Layout
@@ -39,7 +40,7 @@ _STATE: Final = re.compile(
     r"|rebase-merge|rebase-apply|sequencer"
 )
 #: What git and `mesh` read besides, relative to the worktree's and to the shared git directory.
-_OWN_FILES: Final = ("mesh-ignore", "mesh-secrets", "info/sparse-checkout")
+_OWN_FILES: Final = ("mesh-ignore", COPIED_FILE, "info/sparse-checkout")
 _SHARED_FILES: Final = ("info/exclude", "info/attributes", "shallow", "mesh/project", STATE_FILE)
 #: The settings that a cell gets. Credentials are in others, such as `http` and `url`.
 _SETTINGS: Final = re.compile(

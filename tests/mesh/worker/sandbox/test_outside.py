@@ -41,6 +41,20 @@ def test_a_copied_files_secret_reaches_neither_the_log_nor_a_commit_message(site
     assert json.loads(site.sh("git show main:seen", site.origin)) == {"env": {"GITHUB_TOKEN": ""}}
 
 
+def test_after_setup_a_reviewers_words_are_masked_too(site):
+    site.sh("echo PAY_KEY=made-up-secret > .env; git config mesh.copy .env")
+    site.sh("git config mesh.check true")
+    site.start_node()
+    script = """. ./.env; grep -q '^You are reviewing' || { touch new; exec echo DONE: Yes; }
+        mesh comment $MESH_TASK_ID "reviewer $PAY_KEY" >&2; echo "APPROVE: $PAY_KEY works" """
+    site.machine.run(
+        "setup", "--yes", "--agent", "custom", "--", "sh", "-c", script, cwd=site.clone
+    )
+    site.machine.ok("create", "Pay", cwd=site.clone)
+    run, log = site.work(), site.machine.run("export").stdout
+    assert "reviewer (hidden)" in log and "made-up" not in log, run
+
+
 @pytest.mark.parametrize(("reaches_another", "stage"), [(False, "ready"), (True, "failed")])
 def test_an_agent_that_reaches_no_host_uses_no_attempt(site, reaches_another, stage):
     hosts = [*[site.serve(site.origin).host] * reaches_another, f"{ADDRESS}:8099"]
