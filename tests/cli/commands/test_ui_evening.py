@@ -136,3 +136,27 @@ def test_line_comments_outlast_a_reload_and_go_as_one_request(page, running):
     page.click(".notes-bar button", "Reopen")
     page.one(".properties", "Ready")
     assert all(text in said(running, task) for text in ("Later, rename it", "Call it basket"))
+
+
+def test_the_budget_is_set_and_everything_is_stopped(project, page, running):
+    call(running, "budget_set", node=project, tokens=9, per="week")
+    create(running, "Convert the total", under=project)
+    call(running, "claim", node=create(running, "By hand", under=project), session="ada")
+    page.click("#limits button", "Budget")
+    page.type("#menu [name=cost]", "12.5")
+    page.click("#menu [name=hard]")
+    look(page, "budget")
+    page.click("#menu button", "Set budget")
+    page.one("#notice", "Budget set")
+    (budget,) = call(running, "budget_show")
+    assert (budget["hard"], budget["period_s"]) == (True, 7 * 86_400)
+    assert budget["limits"] == {"cost_usd": 12.5, "tokens": 9, "runs": None}
+    page.click("#limits button", "Stop all")
+    look(page, "stop")
+    page.click("#menu button", "Stop now")
+    page.one("#notice", "stopping 0 tasks; 1 task cannot be stopped")
+    assert call(running, "ready") == []
+    page.one("#limits button", "resume")
+    look(page, "stopped")
+    page.click("#limits button", "resume")
+    page.until(lambda: call(running, "ready"), "the resumption")

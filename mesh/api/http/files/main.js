@@ -13,6 +13,7 @@ import * as filters from './filters.js';
 import * as form from './form.js';
 import { graph } from './graph.js';
 import * as keyboard from './keyboard.js';
+import * as limits from './limits.js';
 import * as list from './list.js';
 import * as log from './log.js';
 import { mesh } from './mesh.js';
@@ -39,7 +40,7 @@ const VIEWS = {
   search: search.search,
 };
 const ACTIONS = Object.assign({}, ...[
-  alerts, attachments, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard,
+  alerts, attachments, board, breakdown, conflicts, corrections, decisions, filters, form, keyboard, limits,
   log, notes, overview, search, selection, sidebar, task, tree,
 ].map((module) => module.actions));
 
@@ -70,6 +71,7 @@ async function render(address) {
   main.dataset.view = address.view;
   draw(main, content);
   sidebar.drawSidebar(address);
+  limits.drawLimits();
   selection.sync();
   return true;
 }

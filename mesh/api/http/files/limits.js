@@ -1,0 +1,55 @@
+// The controls in the header that bound a night's work: the budget, and stopping everything.
+
+import { call } from './api.js';
+import { button, closeMenu, draw, h, openMenu } from './dom.js';
+import { defaultProject } from './form.js';
+import { duration, money, plural } from './format.js';
+import { background, perform, route } from './router.js';
+
+const DAY_S = 86_400;
+/** The item whose budget is being edited, and its own budget, if any. */
+let edited;
+
+export function drawLimits() {
+  const isStopped = background('stopped', 'show', { node: '/' })?.fields.agents_max === 0;
+  draw(document.getElementById('limits'), [
+    button('', 'openBudget', 'Budget'),
+    isStopped ? button('.warn', 'resume', 'Stopped: resume', { node: '/' }) : button('', 'askToStop', 'Stop all'),
+  ]);
+}
+
+const period = (seconds) => (seconds == null ? 'in total' : seconds === DAY_S ? 'per day' : `per ${duration(seconds)}`);
+
+export const actions = {
+  async openBudget(anchor) {
+    const item = await call('show', { node: route().under ?? await defaultProject() ?? '/' });
+    const budget = (await call('budget_show', { node: item.id })).find(({ of }) => of.id === item.id);
+    edited = { node: item.id, budget };
+    const per = period(budget ? budget.period_s : DAY_S);
+    const limit = (text, name, value, step) => h('label', {}, `${text} ${per}`,
+      h('input', { type: 'number', name, value, min: 0, step, required: budget?.hard && value != null, placeholder: 'No limit' }));
+    openMenu(anchor, `Budget of ${item.title}`, h('form.editor', { 'data-submit': 'setBudget' },
+      budget && h('div', {}, `${budget.percent}% used: ${money(budget.estimated_cost_usd ?? budget.used.cost_usd ?? 0)}, ${plural(budget.used.runs, 'run')}`),
+      limit('US dollars', 'cost', budget?.limits.cost_usd, 'any'),
+      limit('Runs', 'runs', budget?.limits.runs, 1),
+      h('label.choice', {}, h('input', { type: 'checkbox', name: 'hard', checked: !budget || budget.hard, disabled: budget?.hard }), 'Also stop running work at the limit'),
+      h('button.primary', {}, 'Set budget')));
+  },
+  async setBudget({ cost, runs, hard }) {
+    const { node, budget } = edited;
+    const number = ({ value }) => (value === '' ? null : Number(value));
+    const kept = budget && { tokens: budget.limits.tokens, per: budget.period_s ? `${budget.period_s}s` : 'total' };
+    if (await perform('budget_set', { node, cost: number(cost), runs: number(runs), hard: hard.checked, ...kept }, 'Budget set')) closeMenu();
+  },
+  askToStop: (anchor) => openMenu(anchor, 'Stop everything?', h('div.editor', {},
+    h('div', {}, 'Runs and landings stop in every project, on every machine that can be reached. Their work is kept until you resume.'),
+    button('.primary', 'stopAll', 'Stop now'))),
+  async stopAll() {
+    closeMenu();
+    await perform('pause', { node: '/', now: true }, ({ stopping, continuing, unreached }) => [
+      `Paused; stopping ${plural(stopping, 'task')}`,
+      continuing.length > 0 && `${plural(continuing.length, 'task')} cannot be stopped`,
+      unreached.length > 0 && `not reached yet: ${unreached.map(({ name }) => name).join(', ')}`,
+    ].filter(Boolean).join('; '));
+  },
+};
