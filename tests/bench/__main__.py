@@ -35,6 +35,7 @@ BENCHMARKS = (
     "revocation",
     "workers",
     "steering",
+    "brake",
     "sandbox",
     "backends",
     "landing",
