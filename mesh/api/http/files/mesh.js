@@ -56,13 +56,15 @@ function totals(row) {
   return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
 }
 
-function budget({ of, limits, used, percent, state, period_s: period }) {
+function budget({ of, limits, used: reported, percent, state, period_s: period, hard, estimated_cost_usd: cost = reported.cost_usd }) {
+  const used = { ...reported, cost_usd: cost };
+  const notes = `${hard ? ', hard limit' : ''}${cost === reported.cost_usd ? '' : ', estimated'}`;
   const formats = { cost_usd: [money, ''], tokens: [compact, ' tokens'], runs: [compact, ' runs'] };
   const amounts = Object.entries(formats).filter(([name]) => limits[name] != null)
     .map(([name, [format, unit]]) => `${format(used[name])} of ${format(limits[name])}${unit}`);
   return h('li', { 'data-tone': { ok: 'accent', warning: 'warn', exhausted: 'bad' }[state] }, taskLink(of),
     h('progress', { max: 100, value: percent, 'aria-label': `Budget of ${of.title}` }),
-    h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%)`));
+    h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%${notes})`));
 }
 
 const table = (title, names, rows, none) => panel(title, rows.length,
