@@ -133,11 +133,10 @@ def test_the_guide_to_workers_runs(reader: Reader) -> None:
     assert reader.first.ok("logs", "/Report")["text"] == "50% halfway\nwrote Report\n"
 
 
-def test_the_guide_to_questions_and_budgets_runs(reader: Reader) -> None:
+def test_the_reference_on_budgets_runs(reader: Reader) -> None:
     reader.type("mesh init --name acme; mesh up")
-    reader.follow("guides/questions-and-budgets.md")
+    reader.follow("reference/budgets.md")
     shown = reader.first.ok("show", "/Shop/Login")
-    assert shown["questions"][0]["answer"]["text"] == "Yes, read-only"
     assert shown["budgets"][0]["used"] == {"runs": 1, "tokens": 52_900, "cost_usd": 0.31}
 
 
