@@ -45,8 +45,7 @@ def services(
     from mesh.features.landing import presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
-    from mesh.features.tasks import claim_reaper, delegation, reconciler  # noqa: PLC0415 - as above
-    from mesh.features.tasks.metering import keep_metering  # noqa: PLC0415 - as above
+    from mesh.features.tasks import claim_reaper, delegation, metering, reconciler  # noqa: PLC0415
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
     def setting(name: str, default: Any = "") -> Any:
@@ -58,7 +57,7 @@ def services(
         "sessions": partial(claim_reaper.run_reaper, node),
         "landers": partial(presence.watch_landers, node),
         "reconciler": partial(reconciler.run_reconciler, node),
-        "metering": partial(keep_metering, node),
+        "metering": partial(metering.keep_metering, node),
         "state": partial(snapshots.save_periodically, node),
         "index": partial(keep_indexed, node, only_if_used=not eager_index),
         "logs": partial(log_publisher.publish_logs, node),
@@ -68,9 +67,8 @@ def services(
         "expiry": partial(watch_expiry, node),
     }
     if housekeeping:
-        found["files"] = partial(
-            replication.replicate, node, lambda: setting("files_quota_mb", FILES_QUOTA_MB) << 20
-        )
+        quota_mb = partial(setting, "files_quota_mb", FILES_QUOTA_MB)
+        found["files"] = partial(replication.replicate, node, lambda: quota_mb() << 20)
         found["old logs"] = partial(claim_reaper.prune_local_files, node)
     if programs:
         allowed, user = partial(setting, "programs", ()), partial(setting, "spawn_user")
