@@ -21,10 +21,10 @@ case $(cat) in
   *'stale prices'*) echo 'QUESTION: How fresh?' ;;
   *'Use Redis'*)
     if [ -e paid ]; then echo 'DONE: Added it.'; exit; fi
-    if [ -e redis ]; then touch paid; mesh usage record $MESH_TASK_ID --cost 20.20; fi
+    if [ -e redis ]; then touch paid; mesh usage record $MESH_TASK_ID --cost 20; fi
     touch redis; sleep 400 ;;
-  *'for an hour'*) touch memory; sleep 400 ;;
-  *) echo 'QUESTION: For how long?' ;;
+  *'for an hour'*) mesh usage record $MESH_TASK_ID --cost 0.15; touch memory; sleep 400 ;;
+  *) mesh usage record $MESH_TASK_ID --cost 0.05 >&2; echo 'QUESTION: For how long?' ;;
 esac
 """
 

@@ -183,7 +183,7 @@ def test_a_worker_that_does_not_stop_is_noticed(limit, brake, invariant, tmp_pat
         night.run()
 
 
-@pytest.mark.full
+@pytest.mark.slow
 def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
     night = Night(0, tmp_path, [], route="push", agent="codex", merge=False)
     night.limits.limit, night.limits.brake = 20_000, (8, 10, 1)

@@ -16,7 +16,7 @@ def test_a_budget_stays_hard_beside_a_released_node(tmp_path):
         new.ok("create", "Shop", "--kind", "project")
         own, other = (new.ok("create", title, "--under", "/Shop")["id"] for title in "ab")
         new.ok("budget", "set", "/Shop", "--cost", "9", "--hard")
-        new.ok("grant", old.ok("status")["node_id"], "--role", "planning")
+        new.ok("grant", old.ok("status")["node_id"], "--role", "executive")
         new.ok("claim", own)
         new.ok("usage", "record", own, "--output-tokens", "100000")
         new.ok("release", own)
