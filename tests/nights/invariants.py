@@ -229,6 +229,7 @@ class Judge:
             self._audit_task(night.tasks[task], view, landings[task], files, lines)
             night.reviews.audit(night.tasks[task], view, files)
             night.other_checks.audit(view)
+            night.weakened.audit(view)
         await night.corrections.audit(self.shown, files)
         await night.refusals.audit(files)
         self._require(

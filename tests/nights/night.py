@@ -46,6 +46,7 @@ from tests.nights.reviews import Reviews
 from tests.nights.seams import Seams
 from tests.nights.stacks import Stacks
 from tests.nights.virtual import VirtualClock, VirtualProcess
+from tests.nights.weakened import WeakenedTests
 
 #: Above every real process id.
 _FIRST_PID = 5_000_000
@@ -111,6 +112,7 @@ class Night:
         self.origin, self.site, self.forge = self.folder / "origin.git", None, None
         self.reviews = Reviews(self)
         self.project = Project(self)
+        self.weakened = WeakenedTests(self)
         self.other_checks = OtherChecks(self)
         self.push_rates = PushRates(self)
         self.reuse = Reuse(self)
@@ -194,7 +196,7 @@ class Night:
         (self.origin / "hooks").mkdir()
         self.git(self.origin, "config", "receive.autoGc", "false")
         files = "M 644 inline shared\ndata 6\nstart\nM 644 inline .gitignore\ndata 8\n*.cache\n"
-        files += self.reuse.files() + self.setup.files()
+        files += self.reuse.files() + self.setup.files() + self.weakened.files()
         start = f"commit refs/heads/main\ncommitter T <t@t> 1 +0000\ndata 6\nStart\n{files}"
         self.git(self.origin, "fast-import", "--quiet", stdin=start)
         settings = ("maintenance.auto=false", f"commit.gpgSign={self.options.signs}")

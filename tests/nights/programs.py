@@ -107,6 +107,7 @@ async def check(program):
     is_first = not any(run.tree == tree for run in night.checks)
     files = frozenset(path.name for path in folder.iterdir())
     broken = sorted(name for name in files if name.startswith(BREAKS_CHECK))
+    broken += night.weakened.failures(folder)
     if night.options.setup and not (folder / "installed.cache").exists():
         night.violate("a check runs only after the set-up", folder.name)
     night.reuse.use(folder, f"check{len(night.trace)}")
@@ -200,6 +201,7 @@ class Agent:
             (folder / "ci" / task.title).write_text("work\n")
         await night.pause(1, 20)
         night.reviews.heed(program, task)
+        night.weakened.heed(program, task)
         night.refusals.heed(program, task)
         if b"Be warmer" in program.stdin:
             (folder / f"warm-{task.title}").touch()

@@ -63,6 +63,7 @@ class Reviews:
         commit = night.git(folder, "rev-parse", "HEAD")
         night.agent.at_fault.discard(key)
         self._judge_prompt(title, folder, prompt)
+        night.weakened.note_review(title, prompt)
         await night.pause(1, 10)
         # It stays unclear when it is asked again, once at most for each task.
         is_again = "## Your last message" in prompt

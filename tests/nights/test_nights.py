@@ -189,3 +189,13 @@ def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
     night.limits.limit, night.limits.brake = 20_000, (8, 10, 1)
     assert night.run().limits.spent >= 20_000
     assert any("stopped" in line and "paused" in line for line in night.trace)
+
+
+@pytest.mark.full
+def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_: "")
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
+    night.project.is_drawn, night.project.values["tests"] = True, ("tests/**",)
+    night.weakened.ways = {task.title: "loosens" for task in night.planned}
+    with pytest.raises(Violation, match="a weakened test never reads plainly as checked"):
+        night.run()
