@@ -255,7 +255,7 @@ def headline(cause: Cause) -> str:
 async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
     """Return the raised alerts, except those of questions and of tasks outside *root*."""
     index, replica = await index_for(context), context.node.replica
-    is_inside, found = inside(replica.store, root), []
+    is_inside, found = inside(replica.store, root), {}
     for (alert,) in index.rows(_RAISED) if index else ():
         is_question = read_fields(replica, alert).register(NS_PLAIN, QUESTION)
         if is_question or is_archived(replica.store, alert):
@@ -266,5 +266,6 @@ async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
         if not tasks or any(map(is_inside, tasks)):
             hint = str(view["fields"].get("remedy") or f"see mesh show {view['short']}")
             wait = new_wait("alert", view["title"], hint, since=view["created"]["at"])
-            found.append(Found(wait, view["id"]))
-    return found
+            # Each side of a partition may have raised it. The earliest stays.
+            found[view["title"], hint, *tasks] = Found(wait, view["id"])
+    return list(found.values())

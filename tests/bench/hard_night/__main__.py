@@ -111,7 +111,7 @@ class Night:
     def judge(self):
         """Print the figures, and return whether the night has kept its promises."""
         host, landings, counts = self.hosts[-1], self.landings(), Counter()
-        print(host.text("report"))
+        print(host.text("report"), flush=True)
         for task in self.tasks:
             view = host.call("show", node=self.ids[task.name])
             reads = view["landing"]["summary"] if view["landing"] else view["stage"]

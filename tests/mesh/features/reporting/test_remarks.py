@@ -77,3 +77,11 @@ async def test_the_report_and_the_overview_tell_the_same(tmp_path):
             "no eviction",
         )
         assert sorted(parts, key=text.index) == list(parts)
+
+
+async def test_an_alert_that_two_sides_raised_is_listed_once(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        for title in ("a is down", "a is down", "b is down"):
+            await mesh.anna.new(title, kind="alert", set=[["remedy", "check it"]])
+        causes = (await mesh.anna.do("report"))["causes"]
+        assert sorted(cause["message"] for cause in causes) == ["a is down", "b is down"]
