@@ -443,10 +443,10 @@ def remove(app: App, *, system: bool, name: str | None) -> None:
     app.done(_data(unit) | {"active": False}, f"✓ removed {unit.name}; the home is kept")
 
 
-def remove_services_in(app: App, clone: Path) -> list[str]:
-    """Stop and uninstall the workers and landers of *clone*, and return their names."""
+def remove_services_in(app: App, is_inside: Callable[[str], bool]) -> list[str]:
+    """Stop and uninstall the workers and landers of some folders, and return their names."""
     listed = ServiceFiles.all_in(app.home.path)
-    own = [files for files in listed if Path(files.load().folder).is_relative_to(clone)]
+    own = [files for files in listed if is_inside(files.load().folder)]
     for files in own:
         for is_system in (False, True):
             if (

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +12,7 @@ from cli.app import App
 from cli.client.repository import LINK_FILE
 from cli.commands.clone_setup.run import own_clone
 from cli.commands.service import remove_services_in
-from mesh.core.errors import Precondition
+from mesh.core.errors import MeshError, Precondition
 from mesh.observe.processes import folder_of, is_running
 from mesh.storage import setup_notices
 from mesh.storage.worker_registry import registrations
@@ -37,7 +39,9 @@ def remove(app: App) -> int:
     if not (repository.common / STATE_FILE).exists():
         app.done({"changed": False, "removed": []}, f"{repository.top} is not set up")
         return 0
-    removed = [f"the service {name}" for name in remove_services_in(app, repository.top)]
+    removed = [
+        f"the service {name}" for name in remove_services_in(app, partial(_is_inside, repository))
+    ]
     _require_no_worker(app.home.path, repository)
     leftovers.remove_checks(repository)
     delete_folder(spares.shelf_of(repository))
@@ -55,10 +59,17 @@ def remove(app: App) -> int:
     return 0
 
 
+def _is_inside(repository: Repository, folder: str) -> bool:
+    """All worktrees of a clone share its set-up, and a repository inside it has its own."""
+    with suppress(MeshError, OSError):
+        return Repository.open(Path(folder)).common.samefile(repository.common)
+    return False
+
+
 def _require_no_worker(home: Path, repository: Repository) -> None:
     """A running worker would go on without the settings that it has accepted."""
     for process in filter(is_running, (worker.process for worker in registrations(home))):
-        if (folder := folder_of(process)) and Path(folder).is_relative_to(repository.top):
+        if (folder := folder_of(process)) and _is_inside(repository, folder):
             raise Precondition(
                 f"a worker (process {process.pid}) is running in this clone",
                 hint="stop it with Ctrl-C or `mesh drain --wait`, and repeat this",

@@ -348,7 +348,8 @@ def test_removal_undoes_the_set_up_and_keeps_all_work(running, shop):
     )
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=shop) as worker:
         Registration(running.home, identity(worker.pid)).write()
-        assert running.run("setup", "--remove", cwd=shop).returncode == 5
+        sh(shop, "git worktree add -q ../side")
+        assert running.run("setup", "--remove", cwd=shop.parent / "side").returncode == 5
     assert [running.ok("setup", "--remove", cwd=shop)["changed"] for _ in "12"] == [True, False]
     assert sh(shop, "git config --local --list") == before
     assert running.run("link", cwd=shop).returncode == 5
