@@ -4,6 +4,9 @@ import json
 
 import pytest
 
+from mesh.api.socket import client
+from mesh.storage.home import Home
+from tests.mesh.worker.git.test_commands import wait_until
 from tests.released.mixed import converge, mixed_mesh
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
@@ -39,3 +42,16 @@ def test_a_released_node_cannot_complete_a_judged_goal(tmp_path):
         converge(new, old)
         assert old.ok("show", judged)["stage"] == "done"
         assert old.ok("show", after)["stage"] != "waiting"
+
+
+def test_only_a_node_that_holds_the_budget_approves_an_unattended_plan(tmp_path):
+    with mixed_mesh(tmp_path, "0.4.0") as (new, old):
+        new.ok("budget", "set", "/", "--runs", "100", "--hard")
+        client.call(Home(new.home).find_socket(), "project_mode", {"unattended": True}, warn=print)
+        goal = new.ok("create", "Goal", "--breakdown")["id"]
+        converge(new, old)
+        assert old.ok("breakdown", "approval")["required"]
+        old.ok("claim", goal)
+        old.ok("done", goal, "--subtasks", PLAN)
+        wait_until(lambda: old.ok("show", "/Goal/Part")["stage"] == "ready")
+        converge(new, old)
