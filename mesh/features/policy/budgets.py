@@ -268,9 +268,13 @@ def unknown_cost_warning(replica: Replica, spending: Spending) -> str | None:
     """Return a warning if a budget limits money but misses the cost of some runs."""
     if spending.budget.cost_micros is None or not spending.unpriced_runs:
         return None
+    runs = spending.budget.runs
+    rest = (
+        "limit --tokens or --runs too" if runs is None else f"its limit of {runs} runs stops those"
+    )
     return (
         f"the budget of {short_id(replica, spending.subtree)} limits money, but some runs "
-        "report no cost; limit --tokens or --runs too"
+        f"report no cost; {rest}"
     )
 
 

@@ -54,7 +54,7 @@ KINDS: Final = {
         "waiting for a reviewer",
         "on a machine that may review, run: mesh work --checks --agent NAME",
     ),
-    "goal": ("waiting for a breakdown", "in a clone, run: mesh work --agent NAME"),
+    "goal": ("waiting for a breakdown", "in a clone that is set up, run: mesh work"),
     "judge": (
         "waiting for a judge",
         "run mesh work --agent NAME, or decide: mesh review {task} --approve or --reject",

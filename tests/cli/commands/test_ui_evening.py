@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 
 import pytest
 
+from mesh.core.workers import job_session
+from mesh.observe.processes import identity
 from tests.cli.commands.test_ui import MARKUP, call, create
 from tests.cli.commands.test_ui_control import driver, land, look, page
 from tests.mesh.features.reporting.deliveries import BASE, REPOSITORY, commit_of
@@ -160,3 +163,26 @@ def test_the_budget_is_set_and_everything_is_stopped(project, page, running):
     look(page, "stopped")
     page.click("#limits button", "resume")
     page.until(lambda: call(running, "ready"), "the resumption")
+
+
+def test_the_overview_has_an_untaken_task_and_a_planners_assumption(project, page, running):
+    call(
+        running,
+        "worker_claim",
+        under=project,
+        seconds=0,
+        session=job_session(1, identity(os.getpid()), ""),
+    )
+    task, goal = (
+        create(running, "Mend the footer"),
+        create(running, "Prices", under=project, breakdown=True),
+    )
+    call(running, "claim", node=goal, session="planner")
+    plan = {"subtasks": json.dumps([subtask("rates")]), "result": "Assumed: rates change daily"}
+    call(running, "done", node=goal, session="planner", **plan)
+    page.go("overview")
+    page.one(".remark", "rates change daily")
+    page.one(".inbox", "Mend the footer")
+    look(page, "untaken")
+    page.go(f"overview?task={task}")
+    page.one(".callout", "outside /acme/Shop")

@@ -12,9 +12,10 @@ const LISTED_MAX = 20;
 /** The tasks that were done, without the checks of gates. */
 export const doneCount = ({ done, checks_done: checks }) => done.count - checks;
 
-export const goalState = ({ judgement, done, subtasks }) => (judgement
+export const goalState = ({ judgement, done, subtasks, assumed }) => [judgement
   ? [h('div.tags', {}, verdictTag(judgement)), judgement.criteria.filter(({ is_met: isMet }) => isMet === false).map(({ text }) => remark('Open', text))]
-  : h('p.summary', {}, subtasks ? `Open, ${done} of ${plural(subtasks, 'subtask')} done` : 'Open, not planned yet'));
+  : h('p.summary', {}, subtasks ? `Open, ${done} of ${plural(subtasks, 'subtask')} done` : 'Open, not planned yet'),
+assumed.map((text) => remark('Assumed', text))];
 
 export function finishedWork(summary) {
   const total = doneCount(summary);

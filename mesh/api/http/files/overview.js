@@ -21,8 +21,9 @@ const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', check_failed: 'Failing work on the target' };
+const CAUSES = { outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', check_failed: 'Failing work on the target' };
 /** What a review is about, unless it is a delivery or a breakdown. */
+const UNTAKEN = new Set(['outside', 'untaken', 'no_worker', 'file_away']);
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
 /** A longer absence starts a new visit. */
 const AWAY_MS = 30 * 60_000;
@@ -65,7 +66,9 @@ export async function overview({ under, since }) {
   const report = background('report', 'report', { node: under, since: start });
   const { queues } = causes.some(isPull) ? await call('report', { node: under, queue: true }) : { queues: [] };
   const { columns } = board;
-  const items = inbox(causes, questions, withHeldUp(reviews, report), pullStacks(queues), columns.stuck, under);
+  // Only the report looks at ready tasks.
+  const untaken = report?.causes.filter(({ code }) => UNTAKEN.has(code)) ?? [];
+  const items = inbox([...causes, ...untaken], questions, withHeldUp(reviews, report), pullStacks(queues), columns.stuck, under);
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
