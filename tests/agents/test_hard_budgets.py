@@ -61,6 +61,31 @@ def listen(machines, first_port):
         machine.ok("up", "--listen", f"127.0.0.1:{port}", "--no-mdns", "--beat", str(BEAT_S))
 
 
+def start_workers(stack, sandbox, second, places):
+    """Start two confined jobs on the first machine, and an unconfined one on the second."""
+    model, agent = sandbox.model, sandbox.model.agent
+    pool = stack.enter_context(ThreadPoolExecutor())
+    other = Sandbox(second, model, sandbox.home, sandbox.home.with_name("other"), "")
+    environments = [site.environment(agent) for site in (sandbox, other)]
+    for site, variables, more in zip(
+        (sandbox, other), environments, (("--sandbox", "--jobs", "2"), ()), strict=True
+    ):
+        words = (
+            "work",
+            "--agent",
+            agent,
+            "--land",
+            "main",
+            "--under",
+            places[site.machine],
+            *more,
+        )
+        run = pool.submit(site.machine.run, *words, cwd=site.repository, **variables)
+        run.add_done_callback(lambda it: print(it.result().stdout, it.result().stderr))
+        stack.callback(site.machine.run, "drain")
+    stack.callback(setattr, model, "may_finish", True)
+
+
 @pytest.mark.parametrize("is_apart", [False, True], ids=["connected", "partitioned"])
 @pytest.mark.parametrize("agent", PROFILES)
 def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, agent, is_apart):
@@ -86,26 +111,7 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, 
         for place in places.values():
             first.ok("pause", place)
         second.wait_for_sync()
-        pool = stack.enter_context(ThreadPoolExecutor())
-        other = Sandbox(second, model, sandbox.home, tmp_path / "other", "")
-        environments = [site.environment(agent) for site in (sandbox, other)]
-        for site, variables, more in zip(
-            (sandbox, other), environments, (("--sandbox", "--jobs", "2"), ()), strict=True
-        ):
-            words = (
-                "work",
-                "--agent",
-                agent,
-                "--land",
-                "main",
-                "--under",
-                places[site.machine],
-                *more,
-            )
-            run = pool.submit(site.machine.run, *words, cwd=site.repository, **variables)
-            run.add_done_callback(lambda it: print(it.result().stdout, it.result().stderr))
-            stack.callback(site.machine.run, "drain")
-        stack.callback(setattr, model, "may_finish", True)
+        start_workers(stack, sandbox, second, places)
         until(lambda: all((it.home / "budget-shares.json").exists() for it in machines))
         if is_apart:
             listen(machines, 7003)
