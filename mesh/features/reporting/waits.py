@@ -199,7 +199,9 @@ class Waits:
         if not self._context.can_see(spending.subtree):
             return new_wait("budget", "a budget above it is used up", "ask for it to be raised")
         hint = f"raise it: mesh budget set {short_id(self._replica, spending.subtree)}"
-        if spending.budget.period_s:
+        if spending.budget.period_s and spending.budget.is_hard:
+            hint += "; tasks that used less than all of it also go on as runs leave its period"
+        elif spending.budget.period_s:
             hint = f"wait for earlier runs to leave its period, or {hint}"
         for share in spending.shares if spending.share < 1 else ():
             view = share_view(self._context, spending.budget, share)
