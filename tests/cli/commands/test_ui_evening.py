@@ -133,6 +133,7 @@ def test_line_comments_outlast_a_reload_and_go_as_one_request(page, running):
     page.click(".callout button", "Approve")
     page.until(lambda: call(running, "show", node=task)["stage"] == "landing", "the approval")
     land(running, task)
+    page.one(".properties", "Done")
     page.one(".change-summary", "landed")
     page.click(".context button")
     page.type(".line-note textarea", "Call it basket")

@@ -11,10 +11,12 @@ const DAY_S = 86_400;
 let edited;
 
 export function drawLimits() {
-  const isStopped = background('stopped', 'show', { node: '/' })?.fields.agents_max === 0;
+  const isPaused = background('stopped', 'show', { node: '/' })?.fields.agents_max === 0;
   draw(document.getElementById('limits'), [
     button('', 'openBudget', 'Budget'),
-    isStopped ? button('.warn', 'resume', 'Stopped: resume', { node: '/' }) : button('', 'askToStop', 'Stop all'),
+    // After a plain pause, runs are still there to be stopped.
+    button('', 'askToStop', 'Stop all'),
+    isPaused && button('.warn', 'resume', 'Paused: resume', { node: '/' }),
   ]);
 }
 
