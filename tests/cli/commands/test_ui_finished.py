@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.full, pytest.mark.timeout(600
 
 
 async def night(anna):
+    await anna.do("budget_set", node="/", cost=20, hard=True)
     await anna.new("Prices in euros", breakdown=True)
     await anna.do("claim", "agent", node=(task := await anna.new("Round to cents")))
     await anna.do("change_begin", "agent", node=task, repository=REPOSITORY, target="main")
@@ -28,6 +29,7 @@ def test_finished_work_has_the_main_column(driver, running):  # noqa: F811
     for text in ("Totals are rounded once", "Assumed: half a cent", "checked with changed tests"):
         page.one('.split > :first-child [aria-label="Done"]', text)
     page.one('[aria-label="Done"] canvas[aria-label="cart.png"]')
+    page.one('[aria-label="Spending"]', "of $20")
     page.one('[aria-label="Goals"]', "not planned yet")
     page.one('[aria-label="Inbox"]', "no reviewer saw the old ones fail")
     assert not page.all("main img")

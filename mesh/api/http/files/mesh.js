@@ -56,7 +56,7 @@ function totals(row) {
   return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
 }
 
-function budget({ of, limits, used: reported, percent, state, period_s: period, hard, estimated_cost_usd: cost = reported.cost_usd }) {
+export function budget({ of, limits, used: reported, percent, state, period_s: period, hard, estimated_cost_usd: cost = reported.cost_usd }) {
   const used = { ...reported, cost_usd: cost };
   const notes = `${hard ? ', hard limit' : ''}${cost === reported.cost_usd ? '' : ', estimated'}`;
   const formats = { cost_usd: [money, ''], tokens: [compact, ' tokens'], runs: [compact, ' runs'] };

@@ -9,6 +9,7 @@ import { button, h } from './dom.js';
 import { doneCount, finishedWork, goalState } from './finished.js';
 import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
+import { budget } from './mesh.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
 import { models, progress } from './progress.js';
@@ -81,6 +82,7 @@ export async function overview({ under, since }) {
       h('div.split', {},
         h('div.stack', {}, summary && [
           notes('Goals', [...summary.goals, ...summary.open_goals], goalState),
+          report?.hard_budgets.length > 0 && panel('Spending', null, h('ul.rows.budgets', {}, report.hard_budgets.map(budget))),
           finishedWork(summary),
           notes('Flagged', summary.flagged, ({ flags }) => flagList(flags)),
           notes('Returned', summary.returned, returns),

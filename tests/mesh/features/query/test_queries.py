@@ -54,7 +54,7 @@ async def test_a_report_names_finished_and_failed_tasks(tmp_path: Path) -> None:
         await mesh.do("fail", "bot", node=broken, reason="no ink\nat all")
         await mesh.do("done", "bot", node=good)
         lines = queries.report(await mesh.do("report")).splitlines()
-        assert lines[lines.index("done: 1") + 1].split()[::2] == [good[:8], "good"]
+        assert lines[lines.index("done: 1") + 1].split() == [good[:8], "good"]
         assert f"    {broken[:8]}  broken: no ink at all" in lines
 
 
