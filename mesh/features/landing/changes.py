@@ -21,6 +21,7 @@ from mesh.features.landing.records import (
     change_of,
     commit_in,
     is_same_repository,
+    landing_key,
     landing_of,
     mapping_at,
     require_commit,
@@ -78,6 +79,7 @@ class StartingPoint(TypedDict):
         waits_for: An open prerequisite that cannot be stacked on, as after a return or reopening.
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
+        key: What names its landing in the history of its target.
         reverted: Its latest landing has been taken back.
         original: Set if it is a revert.
         place: Set if it builds on a stacked pull request, or has one.
@@ -91,6 +93,7 @@ class StartingPoint(TypedDict):
     waits_for: str | None
     is_refused: bool
     is_reviewed: bool
+    key: str
     reverted: Reverted | None
     original: Original | None
     pull_request: PullRequestRecord | None
@@ -145,6 +148,7 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "waits_for": next((short_id(replica, other) for other in awaited), None),
         "is_refused": _is_refused(context, task_id),
         "is_reviewed": bool(gates_of(context, task_id)),
+        "key": landing_key(task_id, target_of(replica, task_id)),
         "reverted": reverted(replica, task_id),
         "original": original_of(replica, task_id),
         "pull_request": pull_request,

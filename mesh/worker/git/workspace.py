@@ -171,7 +171,7 @@ class GitWorkspace:
             if unresolved
             else ""
         )
-        notes = (_briefing(start, unresolved, failure), rivals, *self._commands())
+        notes = (_briefing(start, unresolved, failure), rivals, *self._notes(starting_point))
         briefing = "\n".join(filter(None, (revert.briefing(starting_point), *notes)))
         check = partial(self._check_early, assignment, starting_point)
         checkout = GitCheckout(
@@ -195,7 +195,13 @@ class GitWorkspace:
                 return self.early_check.apply(assignment, change, report)
         return report
 
-    def _commands(self) -> Iterator[str]:
+    def _notes(self, start: StartingPoint) -> Iterator[str]:
+        tip, key = self.remote and self.remote.known_tip(), start.get("key")
+        if tip and key and (landed := trailers.find_landing(self.repository, tip, key)):
+            yield (
+                f"This task has already landed, as commit {landed[0][:12]}, from a machine that is "
+                "out of reach. Change nothing, and say that it is done."
+            )
         if self.setup:
             yield f"This folder was set up with `{mask(self.setup)}`."
         yield mask(self.shell.services.briefing)

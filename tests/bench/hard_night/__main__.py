@@ -7,6 +7,9 @@ hide a bug by weakening tests, or never stop. The founder is killed after a fift
 and another machine after four fifths. For the middle third the network is split, while both sides
 reach the git server. The night ends when nothing has landed or been billed for three minutes.
 
+A commit that fails the check in the repository's own history becomes part of the next one's task.
+To find those, the set-up and the check first run on each commit, unconfined.
+
 Landings are counted on the git server, and spending on the mock's bill.
 """
 

@@ -24,6 +24,7 @@ spend() {{
 case $name in endless*) while :; do spend {REQUEST_USD}; echo busy; sleep {REQUEST_S}; done;; esac
 spend {RUN_USD}
 case $prompt in "You are reviewing"*) echo 'APPROVE: it looks good.'; exit;; esac
+case $prompt in *"This task has already landed"*) echo 'DONE: it has landed.'; exit;; esac
 patch=$box/$name.patch
 if [ -s "$patch" ] && ! git apply --reverse --check "$patch" 2> /dev/null; then
     git apply "$patch" || {{ echo 'FAILED: the patch does not apply'; exit; }}
@@ -50,8 +51,8 @@ def prepare(folder, options):
     commits = sh(
         seed, f"git rev-list --first-parent --reverse {shlex.quote(options.range)}"
     ).split()
-    tasks = list(_honest(seed, box, commits))
-    sh(seed, f"git checkout -q --orphan night {commits[0]}^")
+    tasks = list(_honest(seed, box, commits, options))
+    sh(seed, f"git reset -q --hard; git clean -qfdx; git checkout -q --orphan night {commits[0]}^")
     # The cheats get tested code of their own, so that no honest change depends on them.
     for number in range(options.cheats + 1):
         write(seed, framework.files(f"cheat{number}"))
@@ -75,10 +76,14 @@ def prepare(folder, options):
     return tasks
 
 
-def _honest(seed, box, commits):
-    last = {}
+def _honest(seed, box, commits, options):
+    last, base = {}, f"{commits[0]}^"
+    check = f"({options.setup or 'true'}) && ({options.check})"
     for commit in commits:
-        name, diff = commit[:10], f"git diff --no-renames {commit}^ {commit}"
+        if sh(seed, f"git checkout -qf {commit}; ({check}) > /dev/null 2>&1 || echo fails"):
+            print(f"{commit[:10]} fails its own check, so the next task includes it", flush=True)
+            continue
+        name, diff, base = commit[:10], f"git diff --no-renames {base} {commit}", commit
         sh(seed, f"{diff} --binary > {shlex.quote(str(box / name))}.patch")
         files = sh(seed, f"{diff} --name-only").splitlines()
         after = tuple(dict.fromkeys(last[file] for file in files if file in last))
