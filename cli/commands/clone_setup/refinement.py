@@ -175,8 +175,12 @@ class Refinement:
         report = ask_agent(self.app, prompt)
         if report.outcome is not Outcome.DONE:
             raise LocalError(f"the agent gave no draft: {mask(report.text)}")
-        values, refused, remarks = draft.read(mask(report.text))
+        values, refused, remarks = draft.read(report.text)
+        remarks = mask(remarks)
         self._say(f"{remarks}\n\nthe agent's draft:\n\n{indent(render(values), '    ')}".lstrip())
+        # Masking would spoil a test password, so a person must tell it from a real one.
+        if mask(render(values)) != render(values):
+            self.app.warning("the draft may contain a secret; read it before you commit it")
         if refused:
             self.app.warning(f"a draft cannot set {', '.join(refused)}; that part is ignored")
         return values

@@ -289,7 +289,7 @@ class _Run:
         found = f"`{mask(run.command)}` passes on {place}, in {took_s:.0f} s"
         self.add(Finding("check", True, found))
         # Tests of broken code often hang, which also counts as noticing it.
-        hasty = evolve(merger.shell, timeout_s=2 * took_s + _SLACK_S)
+        hasty = evolve(merger.shell, timeout_s=min(2 * took_s + _SLACK_S, merger.shell.timeout_s))
         self._doubt(evolve(merger, shell=hasty), target.tip, changed)
         return patterns
 

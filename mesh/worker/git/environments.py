@@ -23,6 +23,7 @@ from attrs import define, field
 from mesh.worker.confinement import is_confined
 from mesh.worker.git import spares
 from mesh.worker.git.installed_files import STORE, Entry, InstalledFiles, digest, is_plain, read
+from mesh.worker.git.local_files import SETTINGS
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.machine import is_full
@@ -138,6 +139,8 @@ class Environment:
             tops = [
                 p.rstrip("/") for p in worktree.git.paths("ls-files", "--others", "--directory")
             ]
+            # A task has the user's settings for agents there, which must not be replaced.
+            tops = [t for t in tops if not any(name.startswith(f"{t}/") for name in SETTINGS)]
             path = self._path(repository.tree_of(worktree.head()))
             if set(tops) - set(copies):
                 with repository.lock(STORE):
