@@ -16,7 +16,7 @@ from mesh.worker import machine
 from mesh.worker.backoff import Backoff
 from mesh.worker.git import completeness, conflicts, leftovers, local_files, revert, trailers
 from mesh.worker.git.change import Change
-from mesh.worker.git.checkout import WORKED, GitCheckout
+from mesh.worker.git.checkout import WORKED, GitCheckout, target_reference
 from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, try_start
 from mesh.worker.git.process import GitError
@@ -196,7 +196,8 @@ class GitWorkspace:
         return report
 
     def _notes(self, start: StartingPoint) -> Iterator[str]:
-        tip, key = self.remote and self.remote.known_tip(), start.get("key")
+        tip = self.remote and self.repository.resolve(target_reference(self.remote))
+        key = start.get("key")
         if tip and key and (landed := trailers.find_landing(self.repository, tip, key)):
             yield (
                 f"This task has already landed, as commit {landed[0][:12]}, from a machine that is "
