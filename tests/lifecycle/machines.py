@@ -25,6 +25,7 @@ _GRANTS = [admit(_MESH, signer.public, perms=permissions.ALL) for signer in _SIG
 class Machine(Node):
     busy_s = 0.0
     is_overloaded = False
+    meters = SimpleNamespace(heard={})
 
     def __init__(self, name):
         signer = _SIGNERS[name]

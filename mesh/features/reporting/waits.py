@@ -52,7 +52,7 @@ KINDS: Final = {
     "validation": ("waiting for a validator", "in a clone, run: mesh work -- mesh gate check"),
     "agent_review": (
         "waiting for a reviewer",
-        "on a machine that may review, run: mesh work --checks --agent NAME",
+        "in a clone, run: mesh work --checks --agent NAME",
     ),
     "goal": ("waiting for a breakdown", "in a clone that is set up, run: mesh work"),
     "judge": (

@@ -18,6 +18,7 @@ LISTING: Final = ("-z", "--get-regexp", r"^hook\.")
 #: The environment that the options of `turning_off` need.
 OFF: Final = {"MESH_HOOK_ENABLED": "false"}
 _SINCE: Final = [2, 54]
+_VERSION_S_MAX: Final = 30
 #: From 2.55 an event can be turned off, even for hooks that only a new worktree's settings have.
 _EVENTS: Final = ("post-checkout", "post-index-change", "reference-transaction")
 
@@ -25,8 +26,10 @@ _EVENTS: Final = ("post-checkout", "post-index-change", "reference-transaction")
 @cache
 def are_supported(git: str) -> bool:
     """Whether the program *git* runs such hooks. An unknown version is taken to."""
-    with suppress(OSError):
-        output = subprocess.run((git, "version"), capture_output=True, check=False).stdout  # noqa: S603
+    with suppress(OSError, subprocess.TimeoutExpired):
+        output = subprocess.run(  # noqa: S603
+            (git, "version"), input=b"", capture_output=True, check=False, timeout=_VERSION_S_MAX
+        ).stdout
         if found := re.search(rb"(\d+)\.(\d+)", output):
             return [*map(int, found.groups())] >= _SINCE
     return True

@@ -220,7 +220,7 @@ async def test_the_report_is_sent_once_when_the_work_has_run_out(tmp_path, clock
         (post,) = await team.after(SOON_S)
         counts = "2 done, 1 finished but waiting for a person, 1 unfinished"
         assert post["found"] == f"the work has run out: {counts}"
-        for words in ("holds up 1 task", "m (codex): 1 run, $2.00; 1 of 1 landed", "slow"):
+        for words in ("holds up 1 task", "m (codex): 1 run, $2.00; 1 landed", "slow"):
             assert words in post["text"] and words in team.got.mails[0].get_content()
         await team.hosts[0].stop()
         await team.nursery.start(team.hosts[0].run)

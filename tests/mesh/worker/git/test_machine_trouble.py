@@ -35,7 +35,8 @@ def _short_waits(monkeypatch):
 
 
 def fake_git(monkeypatch, folder, script):
-    (folder / "git").write_text(f"#!/bin/sh\n{script}\n")
+    version = '[ "$1" != version ] || exec echo git version 2.39.5'
+    (folder / "git").write_text(f"#!/bin/sh\n{version}\n{script}\n")
     (folder / "git").chmod(0o755)
     monkeypatch.setattr(process, "GIT", str(folder / "git"))
     return Git(folder)
