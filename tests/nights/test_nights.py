@@ -165,6 +165,8 @@ def test_unflagged_work_that_lands_despite_a_rejection_is_noticed(tmp_path, monk
     night = Night(1, tmp_path, [], route="mesh", has_lander=False, protect=False)
     night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
     night.planned[1:], night.reviews.picky = [], set()
+    # The work must be reviewed and land on the other side, before the partition ends.
+    night.machines[1].ills["down"], night.weakened.ways = 1, {}
     night.refusals.drawn = [Refusal("delivery", "t0", ("review",), 1, True, 0)]
     with pytest.raises(Violation, match="a person's decision stands"):
         night.run()
