@@ -42,9 +42,9 @@ def test_old_and_new_node_share_a_backlog(machines, release):
         [row] = json.loads(machine.run("--json", "upgrade", "--check").stdout)["data"]["members"]
         is_old = type(peer) is ReleasedMachine
         assert row["version"] == (release if is_old else VERSION)
-        expected = ["upgrade this one"] if not is_old and release in {"0.1.0", "0.2.0"} else []
+        expected = ["hard budget" if is_old else "upgrade this one"]
         if release == "0.1.0" and is_old:
-            expected = ["files", "confirm claims", "progress"]
+            expected = ["files", "confirm claims", "progress", "hard budget"]
         for words, problem in zip(expected, row["problems"], strict=True):
             assert words in problem
 
