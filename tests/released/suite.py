@@ -3,7 +3,7 @@ Run the last release's tests of commands, HTTP and the SDK against the working t
 
     python -m tests.released.suite [--changed] [PATHS AND OPTIONS OF PYTEST]
 
-They run in a copy of the tree whose `tests` folder is the release's, with the edits of
+They run in a copy of the tree whose `tests` and `docs` are the release's, with the edits of
 `accepted.toml`. There, `selection.py` chooses among them.
 """
 
@@ -50,12 +50,14 @@ def _git(*arguments):
 
 
 def _assemble(folder):
-    listed = _git("ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests")
+    listed = _git(
+        "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests", ":!docs"
+    )
     for name in os.fsdecode(listed).split("\0"):
         if (ROOT / name).is_file():
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy2(ROOT / name, folder / name)
-    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests")
+    exported = _git("archive", "--format=zip", "-0", COMMITS[LATEST], "tests", "docs")
     with zipfile.ZipFile(io.BytesIO(exported)) as archive:
         archive.extractall(folder)
     shutil.copy(HERE / "selection.py", folder / "tests/released")

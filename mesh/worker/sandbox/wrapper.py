@@ -1,4 +1,4 @@
-"""`--wrap COMMAND`: another tool confines each command. docs/guides/sandbox.md has the contract."""
+"""`--wrap COMMAND`: another tool confines each command. See docs/reference/sandbox.md."""
 
 from __future__ import annotations
 

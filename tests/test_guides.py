@@ -1,4 +1,4 @@
-"""Type the `console` blocks of the guides to goals and to machines, after a real `mesh setup`."""
+"""Type the `console` blocks of the guides to goals, machines and landing, after `mesh setup`."""
 
 import re
 
@@ -44,17 +44,26 @@ def follow(reader: Reader, name: str):
         reader.type(
             f"{SECOND * is_second}\n{export}\n{script}", "second-shop" if is_second else "shop"
         )
+    return origin
+
+
+def meet_goal(reader: Reader, name: str):
+    origin = follow(reader, name)
     assert landed_titles(origin) == LANDED
     assert reader.first.ok("show", "/shop/Local prices")["judgement"]["verdict"] == "met"
     return origin
 
 
 def test_the_guide_to_goals_meets_one_and_imports_a_plan(reader: Reader) -> None:
-    origin = follow(reader, "goals.md")
+    origin = meet_goal(reader, "goals.md")
     assert "Keep amounts in cents" in sh(origin, "git show main:cart.py")
     assert [task["title"] for task in reader.first.ok("ready")] == ["Store orders"]
 
 
 def test_the_second_machine_meets_a_goal_while_the_first_is_off(reader: Reader) -> None:
-    follow(reader, "machines.md")
+    meet_goal(reader, "machines.md")
     assert [task["title"] for task in reader.second.ok("ready")] == ["Fix the footer"]
+
+
+def test_the_guide_to_landing_lands_a_protected_file_after_its_approval(reader: Reader) -> None:
+    assert landed_titles(follow(reader, "landing.md")) == ["Add a greeting", "Speed up the deploy"]
