@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from textwrap import indent
 from typing import Final
@@ -14,6 +14,7 @@ from attrs import define
 
 from cli.app import App, printable
 from cli.commands.clone_setup.plan import Plan, commands_of
+from cli.commands.clone_setup.questions import confirm
 from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
 from cli.output.diagnostics import Finding, as_text
 from mesh.core.errors import LocalError, MeshError
@@ -55,7 +56,6 @@ class Refinement:
 
     app: App
     plan: Plan
-    ask: Callable[[str], bool]
     is_confirmed: bool
     breaks: bool
 
@@ -67,7 +67,7 @@ class Refinement:
         if trial.failures and (drafts or self._has_person):
             self._say(as_text(finding for finding in trial.findings if not finding.ok))
         question = f"have the agent draft better settings, in up to {draft.ROUNDS_MAX} runs?"
-        if drafts or (self._has_person and self.ask(question)):
+        if drafts or (self._has_person and confirm(question)):
             return self._draft(trial)
         self._say("the agent can draft what is missing: mesh setup --draft")
         return trial
@@ -76,8 +76,8 @@ class Refinement:
     def _has_person(self) -> bool:
         return sys.stdin.isatty() and not self.is_confirmed
 
-    def _agrees(self, question: str) -> bool:
-        return self.is_confirmed or (sys.stdin.isatty() and self.ask(question))
+    def _agrees(self, question: str, *, default: bool = False) -> bool:
+        return self.is_confirmed or (sys.stdin.isatty() and confirm(question, default=default))
 
     def _say(self, text: str) -> None:
         self.app.note(printable(text))
@@ -89,9 +89,9 @@ class Refinement:
             trial = run_trial(self.app, self._may_ignore, survey, breaks=self.breaks)
             # A script cannot judge what the repository's own code has asked for.
             offered = trial.refused if self._has_person else ()
-            if hosts := [h for h in offered if self.ask(f"the sandbox refused {h}; allow it?")]:
+            if hosts := [h for h in offered if confirm(f"the sandbox refused {h}; allow it?")]:
                 self._allow(hosts)
-            elif trial.cannot_listen and self._has_person and self.ask(_BINDING):
+            elif trial.cannot_listen and self._has_person and confirm(_BINDING):
                 self.plan.repository.git(
                     "config", SETTINGS["sandbox.local-binding"].git_key, "true"
                 )
@@ -107,7 +107,8 @@ class Refinement:
 
     def _may_ignore(self, patterns: Sequence[str]) -> bool:
         self._say(f"the commands create files that would land with each task: {' '.join(patterns)}")
-        if is_agreed := self._agrees("have git ignore them in this clone (.git/info/exclude)?"):
+        question = "have git ignore them in this clone (.git/info/exclude)?"
+        if is_agreed := self._agrees(question, default=True):
             by_products.ignore(self.plan.repository, patterns)
             self._say("✓ added them to .git/info/exclude")
         return is_agreed

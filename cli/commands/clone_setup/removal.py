@@ -29,7 +29,7 @@ from mesh.worker.watchdog import delete_folder
 #: The settings that a set-up may record in git's configuration.
 _RECORDED: Final = ("agent", "agent-command", "target", "via")
 _KEPT: Final = (
-    f"kept: the mesh and its tasks, all branches, unfinished work in .worktrees, and {PATH}\n"
+    f"kept: the mesh and its tasks, all branches, worktrees with unfinished work, and {PATH}\n"
     "  the node is not stopped; for that: mesh down"
 )
 

@@ -15,6 +15,7 @@ from cli.app import App, printable
 from cli.commands.clone_setup import unattended
 from cli.commands.clone_setup.plan import Plan, make_plan
 from cli.commands.clone_setup.project import link_project
+from cli.commands.clone_setup.questions import confirm
 from cli.commands.clone_setup.refinement import Refinement, warn_of_older_members, write_file
 from cli.commands.clone_setup.unattended import Unattended
 from cli.commands.init import host_name
@@ -71,13 +72,13 @@ def set_up(
         _say(app, "\nmesh setup will:\n" + "\n".join(f"  - {step}" for step in (*steps, trial)))
         if not (is_confirmed or sys.stdin.isatty()):
             raise UsageError("there is no terminal at which to ask", hint="to agree, add --yes")
-        if not (is_confirmed or _ask("continue?")):
+        if not (is_confirmed or confirm("continue?")):
             raise LocalError("nothing was changed", hint=f"to choose other values, write {PATH}")
     is_open = plan.project.is_new and not (wish or is_confirmed)
     if is_open and (not plan.has_mesh or unattended.may_offer(app, plan.project.id)):
         plan.unattended = unattended.ask(app)
     data = _apply(app, plan)
-    refinement = Refinement(app, plan, _ask, is_confirmed, breaks=bool(steps))
+    refinement = Refinement(app, plan, is_confirmed, breaks=bool(steps))
     findings = refinement.run(drafts=drafts).findings
     warn_of_older_members(app, plan.values)
     data["left_out"] = plan.survey.left_out if plan.survey else {}
@@ -93,11 +94,6 @@ def set_up(
 
 def _say(app: App, text: str) -> None:
     app.note(printable(text))
-
-
-def _ask(question: str) -> bool:
-    print(f"{printable(question)} [y/N] ", end="", file=sys.stderr, flush=True)
-    return sys.stdin.readline().strip().lower() in {"y", "yes"}
 
 
 def _without_private_grants(app: App, plan: Plan) -> Values:
@@ -147,4 +143,4 @@ def _ending(plan: Plan, code: int, waits: Sequence[str]) -> str:
     lines += [f"  {line}" for line in waits]
     if plan.is_own_file:
         lines.append(f"  commit and push {PATH}, so that every machine uses it")
-    return "\n".join([*lines, "  next: mesh create 'A first task', then mesh work"])
+    return "\n".join([*lines, "  next: mesh create 'A task', then mesh work"])

@@ -240,10 +240,15 @@ class _Run:
             return
         uses_pulls = bool(self.settings.value("pull-request"))
         if protection.is_protected is None:
+            reason = protection.why_unknown
             if uses_pulls:
-                reason = protection.why_unknown
                 self.app.warning(
                     f"nothing lands unless another machine opens the pull requests, since {reason}"
+                )
+            else:
+                self._say(
+                    f"tasks are pushed straight to {target.branch}; whether {protection.site} "
+                    f"allows that is unknown, since {reason}"
                 )
         elif protection.is_protected and not uses_pulls:
             # Its rules may exempt this user, and only a push would tell.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final
@@ -10,6 +9,7 @@ from typing import Any, Final
 from attrs import frozen
 
 from cli.app import App
+from cli.commands.clone_setup.questions import answer, confirm
 from mesh.core.durations import span
 from mesh.core.errors import Denied, MeshError, NotFound, Precondition, UsageError
 
@@ -22,7 +22,7 @@ _RUNS_MIN: Final = 200
 _DAY_S: Final = 86_400
 _QUESTION: Final = (
     "work unattended? Plans and requests for files then start without your approval, within a "
-    "daily limit [Y/n]"
+    "daily limit"
 )
 
 
@@ -93,20 +93,14 @@ def missing(app: App, project: str | None, wish: Unattended) -> Unattended | Non
 
 def ask(app: App) -> Unattended | None:
     """Ask the two questions at the terminal. The end of the input declines."""
-    if _answer(_QUESTION) not in {"", "y", "yes"}:
+    if not confirm(_QUESTION, default=True):
         return None
-    while (text := _answer(f"daily limit in US dollars [{DEFAULT_USD:g}]")) is not None:
+    while (text := answer(f"daily limit in US dollars [{DEFAULT_USD:g}]")) is not None:
         try:
             return Unattended(parse_usd(text) if text else DEFAULT_USD)
         except UsageError as error:
             app.warn(error)
     return None
-
-
-def _answer(question: str) -> str | None:
-    print(f"{question} ", end="", file=sys.stderr, flush=True)
-    line = sys.stdin.readline()
-    return line.strip().lower() if line else None
 
 
 def apply(app: App, project: str | None, wish: Unattended) -> None:
