@@ -6,6 +6,19 @@ from typing import Final
 _GAP: Final = " … "
 # A word that was cut may be part of a secret, which masking would no longer recognize.
 _FIRST_WORD: Final = re.compile(r"\S{0,1024}\s")
+#: A compiler or a database ends its error by pointing into the line that it quotes.
+_POINTER: Final = re.compile(r"[\s|~^-]*")
+_ERROR: Final = re.compile(r"(?i)error|fatal")
+_ERROR_LINES_MAX: Final = 6
+
+
+def telling_line(text: str) -> str:
+    """Return the last line of *text*; if that only points at a place, the error above it."""
+    lines = text.strip().rsplit("\n", _ERROR_LINES_MAX)[-_ERROR_LINES_MAX:]
+    if not _POINTER.fullmatch(lines[-1]):
+        return lines[-1]
+    worded = [line for line in lines if not _POINTER.fullmatch(line)]
+    return (list(filter(_ERROR.search, worded)) or worded or lines)[-1]
 
 
 def last_lines(text: str, size: int) -> str:

@@ -13,6 +13,7 @@ from typing import Final
 
 from attrs import define, evolve, field
 
+from mesh.core.excerpts import telling_line
 from mesh.core.workers import FREE_RELEASES_MAX
 from mesh.worker.backoff import Backoff
 from mesh.worker.protocols import Outcome, Report
@@ -40,7 +41,7 @@ def signature(reason: str) -> str:
     It is the text before the first colon and the last line, in which numbers and ids are masked.
     """
     label, _, output = reason.strip().partition(": ")
-    last_line = output.rpartition("\n")[2][-_SIGNATURE_CHARACTERS:]
+    last_line = telling_line(output)[-_SIGNATURE_CHARACTERS:]
     return f"{label[:_SIGNATURE_CHARACTERS]}: {_VARIABLE.sub('#', last_line)}"
 
 

@@ -22,6 +22,7 @@ from attrs import define, evolve, field
 from mesh.api.socket.client import RESPONSE_TIMEOUT_S
 from mesh.core.durations import span
 from mesh.core.errors import LocalError, MeshError, Unavailable
+from mesh.core.excerpts import telling_line
 from mesh.core.sessions import of_process
 from mesh.core.workers import UNKNOWN_OUTCOME, job_session
 from mesh.observe.limits import raise_open_files_limit
@@ -367,7 +368,7 @@ class Worker:
         # `mesh show` and `mesh report` prefer the running time that was recorded, too.
         usages = (call.arguments for call in report.records if call.operation == "usage_record")
         seconds = next((usage["seconds"] for usage in usages), self._clock.now() - began_s)
-        reason = _last_line(report.remark if report.outcome is Outcome.DONE else report.text)[:80]
+        reason = _last_line(report.remark if report.outcome is Outcome.DONE else report.text, 80)
         line = (
             f"{label:<7} {task['short']}  {task['title'][:50]}  ({span(round(seconds))})  {reason}"
         )
@@ -429,5 +430,6 @@ class Worker:
         landing.run(connection, watch=True, host=host)
 
 
-def _last_line(text: str) -> str:
-    return text.strip().rpartition("\n")[2][:200]
+def _last_line(text: str, size: int = 200) -> str:
+    line = telling_line(text)
+    return line if len(line) <= size else f"{line[: size - 1]}…"

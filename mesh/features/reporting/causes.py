@@ -9,6 +9,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
+from mesh.core.excerpts import telling_line
 from mesh.core.workers import TARGET_FAILING, environment_hint
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for
@@ -203,7 +204,7 @@ def _unpublished_commits(context: Context) -> Iterator[Found]:
 
 
 def _details(finding: Finding) -> str:
-    last_line = finding["output"].strip().rpartition("\n")[2][:200]
+    last_line = telling_line(finding["output"])[:200]
     return f" ({finding['command']})" + (f": {last_line}" if last_line else "")
 
 

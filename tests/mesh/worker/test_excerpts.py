@@ -2,7 +2,8 @@
 
 from random import Random
 
-from mesh.core.excerpts import last_lines
+from mesh.core.excerpts import last_lines, telling_line
+from mesh.worker.breaker import signature
 from mesh.worker.plain import REASON_CHARACTERS_MAX, OutputEnds
 
 
@@ -24,3 +25,18 @@ def test_a_command_is_quoted_in_whole_lines():
         ends.add("stderr", f"test warning {number} is about nothing at all\n")
     assert all(line.startswith("test ") for line in ends.text().splitlines())
     assert REASON_CHARACTERS_MAX * 0.8 < len(ends.text()) <= REASON_CHARACTERS_MAX + 1
+
+
+def test_a_pointer_gives_way_to_its_error():
+    psql = 'exit code 3: started\nERROR:  type "{0}" does not exist\nLINE 1: add {0};\n       ^\n'
+    assert telling_line(psql.format("money_")) == 'ERROR:  type "money_" does not exist'
+    assert signature(psql.format("money_")) != signature(psql.format("date_"))
+    assert telling_line("a.c:1: error: no x\n 1 | x;\n   | ^~") == "a.c:1: error: no x"
+
+
+def test_the_telling_line_is_the_last_one_if_that_has_words():
+    random = Random(1)
+    for _ in range(500):
+        lines = random.choices(("error: x", "words", "^", "|^~", ""), k=random.randint(1, 12))
+        line = telling_line("\n".join(lines))
+        assert line == lines[-1] if lines[-1][:1].isalpha() else line in lines
