@@ -25,6 +25,7 @@ from mesh.api import joining
 from mesh.api.joining import existing_files, raise_refusal, split_tickets
 from mesh.core.addresses import is_ssh, ssh_hosts_in, text_of
 from mesh.core.errors import Denied, LocalError, MeshError, Precondition, Unavailable, UsageError
+from mesh.storage.errors import HomeInUse
 from mesh.storage.home import Home
 
 if TYPE_CHECKING:
@@ -125,6 +126,9 @@ def _join(
     existing = existing_files(home.path)
     try:
         prepared = prepare_join(home.path, ticket, name, wall_ms())
+    except HomeInUse as error:
+        hint = f"if `mesh status` shows that mesh, this machine has joined; otherwise {error.hint}"
+        raise HomeInUse(error.message, hint=hint) from error
     except (CapabilityError, Denied, Precondition):
         if not home_existed:
             delete_node_files(home, existing)

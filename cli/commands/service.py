@@ -186,7 +186,8 @@ def install(
     With `work` or `land` and their arguments, it runs that command in the current folder whenever
     the node runs. After the node has restarted, as in an upgrade, the command finishes its tasks
     and restarts too. Installing it again replaces it. In a clone that `mesh setup` has prepared,
-    the command defaults to a bare `work`, and a running node is restarted as a service too.
+    the command defaults to a bare `work`, except with --print, and a running node is restarted as a
+    service too.
     """
     home, files = _home(app), None
     is_set_up = not words and clone_settings().project is not None

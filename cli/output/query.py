@@ -46,12 +46,12 @@ def report(data: dict[str, Any]) -> str:
     lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
     done = data.get("finished_work", [task for task in data["last"] if not task.get("is_check")])
     lines += _done(done, work["finished"])
+    if data.get("goals") and len(done) < min(work["finished"], _TASKS_SHOWN):
+        lines.append(f"  and {counted(work['finished'] - len(done), 'goal')}, listed above")
     sources = [*data.get("goals", ()), *data.get("open_goals", ()), *done]
     for title, key in (("agents assumed", "assumed"), ("reviewers noted", "review_notes")):
         lines += _remarks(title, [(task, text) for task in sources for text in task.get(key, ())])
-    lines += _listed(
-        f"flagged{when}", data.get("flagged", []), lambda task: "; ".join(flag_texts(task))
-    )
+    lines += _flagged(data.get("flagged", []), when)
     lines += _listed(f"reverted{when}", data.get("reverted", []), _revert)
     lines += _listed(f"returned by a lander{when}", data.get("returned", []), _returns)
     if data.get("duplicates"):
@@ -82,6 +82,13 @@ def _goals(data: dict[str, Any], when: str) -> list[str]:
         return str(judged["summary"]) + (f"; open: {truncate('; '.join(unmet), 200)}" * bool(unmet))
 
     return _listed(f"goals{when}", [*data.get("goals", ()), *data.get("open_goals", ())], describe)
+
+
+def _flagged(flagged: list[dict[str, Any]], when: str) -> list[str]:
+    lines = _listed(f"flagged{when}", flagged, lambda task: "; ".join(flag_texts(task)))
+    if any(flag["code"].startswith("tests_") for it in flagged for flag in it["flags"]):
+        lines.append("  → see mesh diff TASK; to take it back: mesh reopen TASK --revert")
+    return lines
 
 
 def _remarks(title: str, remarks: list[tuple[dict[str, Any], str]]) -> list[str]:

@@ -64,7 +64,8 @@ def cause_lines(causes: Iterable[Mapping[str, Any]], indent: str = "") -> Iterat
         shown = tasks if is_list else tasks[:_EXAMPLES_MAX]
         for task in shown:
             held = holds_up(task.get("holds_up") or 0)
-            message = by_machine(brief_message(task["message"] or ""))
+            own = "" if task["message"] == cause["message"] else task["message"]
+            message = by_machine(brief_message(own or ""))
             yield from task_lines(f"{indent}  ", task, held and f"  ({held})", message)
         if count > len(shown):
             yield f"{indent}  and {count - len(shown)} more"

@@ -124,6 +124,10 @@ def _lines(branch: str, queued: list[Any], in_review: list[Any]) -> Iterator[str
             yield f"  → unless a lander is running elsewhere, run: mesh land {one_line(branch)}"
     if in_review:
         yield f"not landed, in review: {_names(in_review)}"
+    awaited = {who for task in in_review for who in task["awaits"]}
+    if "validator" in awaited:
+        yield "  → a worker that reviews goes on with it; in a clone that is set up: mesh work"
+    if "person" in awaited:
         yield f"  → approve with mesh review, then run: mesh land {one_line(branch)}"
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import platform
 from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import Future, wait
@@ -33,6 +34,7 @@ from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
 
 _POLL_S: Final = 0.05
+_GITIGNORE: Final = ".gitignore"
 
 
 @frozen
@@ -192,9 +194,12 @@ async def _running(plan: _Plan) -> AsyncIterator[Node]:
 async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
     """Yield a node that is a member. A refusal leaves a new home as it was."""
     home, existing = Home(plan.home), joining.existing_files(plan.home)
-    is_new = not home.exists
+    is_new, is_own_folder = not home.exists, not os.path.lexists(plan.home)  # noqa: ASYNC240
     try:
         await _prepare(plan, ticket)
+        if is_own_folder:
+            # A relative home is often inside a checkout, and it holds the node's key.
+            (plan.home / _GITIGNORE).write_text("*\n")
         opening = open_node(
             plan.home, listen=plan.listen, peers=plan.peers, advertise=plan.advertise,
             mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
@@ -204,6 +209,8 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
             is_new = False
             yield node
     except (Denied, Precondition):
+        if is_new and is_own_folder:
+            (plan.home / _GITIGNORE).unlink(missing_ok=True)
         if is_new:
             joining.delete_node_files(home, existing)
         raise

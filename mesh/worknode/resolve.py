@@ -28,7 +28,7 @@ from mesh.worknode.names import (
     title_of,
 )
 from mesh.worknode.reading import Readable, register
-from mesh.worknode.store import Store
+from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import TRASH_NAME
 from mesh.worknode.unfinished import sibling_key
 
@@ -145,17 +145,23 @@ def _has_name(replica: Readable, node: WorknodeId, name: str, normalize: Normali
     }
 
 
+def _candidate(replica: Readable, item: WorknodeId) -> str:
+    status = register(replica, item, *STATUS)
+    state = f" ({status:.20})" if isinstance(status, str) else ""
+    return f"{short_id(replica, item)} {path_of(replica, item)}{state}"
+
+
 def _single_match(replica: Readable, text: str, matches: list[WorknodeId]) -> WorknodeId:
     if len(matches) == 1:
         return matches[0]
-    candidates = [f"{short_id(replica, n)} {path_of(replica, n)}" for n in matches[:CANDIDATES_MAX]]
+    candidates = [_candidate(replica, item) for item in matches[:CANDIDATES_MAX]]
     remainder = (
         f" and {len(matches) - len(candidates)} more" if len(matches) > len(candidates) else ""
     )
     raise UsageError(
         f"{text!r:.200} is ambiguous: it matches {len(matches)} items: "
         f"{'; '.join(candidates)}{remainder}",
-        hint="use more characters of the id",
+        hint="use one of these ids",
     )
 
 

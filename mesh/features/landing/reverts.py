@@ -180,7 +180,7 @@ def _reverts(
         why = "changed nothing when it landed" if has_landed else "has not landed"
         raise Precondition(
             f"{short} {why}, so there is nothing to revert",
-            hint=f"only work that was merged with --land can be; see: mesh show {short}",
+            hint=f"only a landed change can be reverted; see: mesh why {short}",
         )
     reverts, writes = list[WorknodeId](), list[Write]()
     for merge in merges:

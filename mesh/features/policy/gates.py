@@ -16,6 +16,7 @@ import trio
 from capability.ids import WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAN
 from mesh.core.errors import NotFound, UsageError
+from mesh.core.report_texts import counted
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.index.items import State
@@ -32,6 +33,7 @@ from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import Json, from_json
@@ -204,8 +206,21 @@ async def remove(context: Context, args: GateRemoveArgs) -> GateView:
             f"that item has no gate named {name!r:.60}",
             hint="`mesh gate list` shows each gate and its item",
         )
+    in_review = filter(context.can_see, context.node.tasks.parked(Stage.REVIEW))
+    waiting = sum(_waits_for(context, task, gate) for task in in_review)
     await context.submit([SetRegister(subtree, NS_PLAN, PREFIX + name, None)])
+    if waiting:
+        context.warn(
+            f"the work of {counted(waiting, 'task')} was delivered under this gate, and still "
+            "waits for approval; see: mesh review"
+        )
     return _view(context, gate)
+
+
+def _waits_for(context: Context, task_id: WorknodeId, gate: Gate) -> bool:
+    delivery = current_delivery(context.node.replica, task_id)
+    missing = missing_verdicts(context, task_id, delivery) if delivery else set()
+    return bool(missing & required_verdicts([gate])) and gate in gates_of(context, task_id)
 
 
 async def list_(context: Context, args: GateListArgs) -> GateList:

@@ -175,8 +175,9 @@ def _test_flags(
             }
     elif old["outcome"] == "failed":
         text = f"changed tests: {', '.join(old['files'])}"
-        if reason := old["reason"] or (original_of(replica, task_id) and "it is a revert"):
-            yield {"code": "tests_changed", "message": f"{text}; reason: {reason}"}
+        reason = old["reason"] and f"it was approved: {old['reason']}"
+        if reason := reason or (original_of(replica, task_id) and "it is a revert"):
+            yield {"code": "tests_changed", "message": f"{text}; the old ones fail, but {reason}"}
         else:
             yield {
                 "code": "tests_unreviewed",

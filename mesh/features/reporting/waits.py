@@ -158,6 +158,11 @@ class Waits:
         obstacle = node.tasks.obstacle(task, now_ms) if is_waiting else None
         return None if obstacle is None else self._obstructed(task, stage, obstacle)
 
+    def lacks_worker(self, task: WorknodeId) -> bool:
+        """Whether no worker runs for a ready task's linked project, however briefly."""
+        found = untaken(self._context, self._takers, task)
+        return found is not None and found.code == "no_worker"
+
     @cached_property
     def budgets(self) -> dict[WorknodeId, Found]:
         """The exhausted budgets, by the subtree that they are set on."""
@@ -198,9 +203,10 @@ class Waits:
     def _budget(self, spending: Spending) -> Wait:
         if not self._context.can_see(spending.subtree):
             return new_wait("budget", "a budget above it is used up", "ask for it to be raised")
-        hint = f"raise it: mesh budget set {short_id(self._replica, spending.subtree)}"
+        short = short_id(self._replica, spending.subtree)
+        hint = f"raise it: mesh budget set {short} with --cost, --tokens or --runs"
         if spending.budget.period_s and spending.budget.is_hard:
-            hint += "; tasks that used less than all of it also go on as runs leave its period"
+            hint += "; or wait for earlier runs to leave its period, unless one task used it all"
         elif spending.budget.period_s:
             hint = f"wait for earlier runs to leave its period, or {hint}"
         for share in spending.shares if spending.share < 1 else ():
@@ -259,18 +265,26 @@ class Waits:
                 new_wait("breakdown", why, f"mesh review {short}", needs_person=False), short
             )
         if stage is Stage.PAUSED:
-            return self._own("paused", task, why, needs_person=False)
+            return self._stopped("paused", task, obstacle)
         if obstacle.reason is WaitReason.CYCLE:
             return self._own("cycle", task, why)
         if obstacle.reason is WaitReason.STATUS:
             return self._own("blocked", task, why)
         return Found(new_wait(obstacle.reason.name.lower(), why, "", needs_person=False))
 
+    def _stopped(self, code: str, task: WorknodeId, obstacle: Obstacle) -> Found:
+        """Name the paused or cancelled item in the next step, which a list of tasks cannot."""
+        item = next(iter(obstacle.on), task)
+        row = self._context.node.tasks.row(item)
+        verb = "resume" if row is None or row.is_paused else "reopen"
+        why = f"it {describe_obstacle(self._replica, obstacle)}"
+        hint = f"mesh {verb} {short_id(self._replica, item)}"
+        return Found(new_wait(code, why, hint, needs_person=False))
+
     def _delivered(self, task: WorknodeId, stage: Stage) -> Found | None:
         context, replica = self._context, self._replica
         if stage is Stage.LANDING and (stop := context.node.tasks.suspension(task)):
-            why = f"it {describe_obstacle(replica, stop)}"
-            return self._own("suspended", task, why, needs_person=False)
+            return self._stopped("suspended", task, stop)
         wait, target = wait_of(context, task), target_of(replica, task)
         if objections := "; ".join(found.reason for found in objections_to(context, task)):
             why = f"it returns to review before it lands: {objections}"

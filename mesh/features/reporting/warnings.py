@@ -20,8 +20,12 @@ from mesh.worknode.stage import Stage
 _LOOKED_AT_MAX: Final = 200
 
 
-async def warn(context: Context, _: WarningsArgs) -> list[str]:
-    """Add a warning for each cause to the response, and return them."""
+async def warn(context: Context, _: WarningsArgs, *, expects_worker: bool = False) -> list[str]:
+    """
+    Add a warning for each cause to the response, and return them.
+
+    With *expects_worker*, a missing one is named at once: the caller may be about to leave.
+    """
     node = context.node
     await refresh_backlog(node, TimeSlices(node))
     replica, waits = node.replica, Waits(context)
@@ -34,6 +38,11 @@ async def warn(context: Context, _: WarningsArgs) -> list[str]:
                 f"task {short_id(replica, task)} is ready, but {wait['message']}; see mesh report"
             )
             first.setdefault(wait["code"], text)
+        elif found and expects_worker and "no_worker" not in first and waits.lacks_worker(task):
+            first["no_worker"] = (
+                f"task {short_id(replica, task)} is ready, but no worker is running for its "
+                f"project; {UNTAKEN['no_worker'][1]}"
+            )
     texts += first.values()
     for task in filter(context.can_see, node.tasks.parked(Stage.LANDING)[:_LOOKED_AT_MAX]):
         pull = record_of(replica, task)

@@ -116,7 +116,7 @@ GATES: Final = Family(
             "mesh.features.policy.gates:remove",
             (_NAME, _ON),
             effect="write",
-            help="Remove a gate, so that tasks no longer have to pass it.",
+            help="Remove a gate, so that later deliveries need not pass it.",
             answer="the removed gate",
             needs="PLAN",
             errors=((3, "no such gate"), DENIED),

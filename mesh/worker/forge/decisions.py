@@ -36,6 +36,7 @@ _LAG_S: Final = 60.0
 DISPUTED_S: Final = 300.0
 #: A comment with this and a commit lets a pull request merge without a CI result.
 RELEASE: Final = "/no-ci"
+SETTLING: Final = "waits briefly, in case CI starts"
 
 
 class Step(Enum):
@@ -276,7 +277,7 @@ def _return(
 
 def _for_results(seen: Observation, *, merges: bool) -> Wait | None:
     if seen.ci == Result.PENDING or not seen.is_settled:
-        return _lasting("waits for CI", seen.head_age_s > STUCK_S)
+        return _lasting("waits for CI" if seen.jobs else SETTLING, seen.head_age_s > STUCK_S)
     if stopped := [job for job in seen.jobs if job.result is Result.STOPPED]:
         why = next((f": {job.obstacle[:300]}" for job in stopped if job.obstacle), "")
         return Wait(f"waits for someone to run {_names(stopped)}{why}")

@@ -9,6 +9,7 @@ from attrs import define, evolve
 from mesh.core.errors import Conflict, Unavailable
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.branches import branch_for, closing_nothing
+from mesh.worker.forge.decisions import SETTLING
 from mesh.worker.forge.protocol import Forge, PullRequest, State
 from mesh.worker.forge.rest import unless
 from mesh.worker.git.change import Change
@@ -178,7 +179,7 @@ class Proposal:
         return text.description(self.delivery["short"], self._brief, sections)
 
     def _fields(self) -> dict[str, Any]:
-        fresh = {"ci": "none", "waits": "waits for CI", "needs_person": False, "has_turn": False}
+        fresh = {"ci": "none", "waits": SETTLING, "needs_person": False, "has_turn": False}
         return {"own": self._own, "head": self._head, **fresh}
 
     def _describe(self, pull: PullRequest, sections: dict[str, str]) -> None:

@@ -220,8 +220,9 @@ class ServerRemote:
             self._blameless.add(tree)
         raise TargetRefused(
             f"the push to {self.branch} was refused: {refusal}",
-            hint="if the branch is protected, add --pull-request; or land on an integration "
-            f"branch: `mesh land integration --instead-of {self.branch}` for the waiting tasks, "
+            hint="if the branch is protected, set pull-request = true in the project file, or add "
+            "--pull-request; or land on an integration branch: "
+            f"`mesh land integration --instead-of {self.branch}` for the waiting tasks, "
             "and `--land integration` for workers",
         )
 

@@ -35,3 +35,14 @@ def test_a_worker_that_leaves_work_in_review_says_so(running: Machine, tmp_path:
     running.ok("create", "Task")
     work = ("work", "--until-empty", "--land", "main", "--", "touch", "new")
     assert "not landed, in review" in running.run(*work, cwd=folder, **ENVIRONMENT).stderr
+    running.ok("gate", "add", "later", "--run", "true")
+    assert running.run("gate", "remove", "later").stderr == ""
+    assert "mesh review" in running.run("gate", "remove", "look").stderr
+
+
+def test_health_names_a_new_goal_that_has_no_worker(running: Machine, tmp_path: Path) -> None:
+    folder = clone(make_origin(tmp_path), "clone")
+    running.ok("link", running.ok("create", "Shop", "--kind", "project")["id"], cwd=folder)
+    goal = running.ok("create", "Cart", "--breakdown", cwd=folder)
+    health = running.run("health")
+    assert (health.returncode, goal["short"] in health.stderr) == (0, True)

@@ -75,7 +75,7 @@ export async function overview({ under, since }) {
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
     alertLine(),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
-      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting']]
+      h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', 'for you']]
         .map(([name, text]) => h('a', { href: to({ view: 'board', see: name, since: null }) },
           h('b', {}, columns[name].count.toLocaleString()), ` ${text}`))),
       report && progress(report),

@@ -25,7 +25,7 @@ export const icon = (outline, filled, attributes = {}) =>
     svg('path', { d: outline }), filled && svg('path.filled', { d: filled }));
 
 export function stageIcon(stage, attributes = {}) {
-  const [name, outline, filled] = STAGES[stage] ?? ['', 'M3 3.500h10v9H3z'];
+  const [name, outline, filled] = STAGES[stage] ?? ['', 'M4 2h5l3 3v9H4zM9 2v3h3'];
   const label = name ? { role: 'img', 'aria-label': name, 'aria-hidden': null } : {};
   return icon(outline, filled, { 'data-stage': stage, ...label, ...attributes });
 }

@@ -221,3 +221,19 @@ async def test_one_node_sends_to_a_channel_that_several_have(tmp_path: Path) -> 
         assert sum(senders.is_sender(node, shared) for node in nodes) == 1
         assert all(senders.is_sender(node, "console") for node in nodes)
         assert senders.is_sender(ben.node, own)
+
+
+async def test_the_next_step_names_what_is_paused(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        tasks = await delivered(anna, "delivered"), await anna.new("not begun")
+        paused = await anna.do("pause", node="/")
+        for task in tasks:
+            wait = (await anna.do("why", node=task))[0]["wait"]
+            assert wait["hint"] == f"mesh resume {paused['short']}"
+
+
+@pytest.mark.parametrize(("awaits", "command"), [("validator", "work"), ("person", "review")])
+def test_a_worker_that_exits_asks_for_approval_only_if_a_person_is_awaited(awaits, command):
+    _, step = _lines("main", [], [{"short": "abcd", "awaits": [awaits]}])
+    assert f"mesh {command}" in step

@@ -216,4 +216,5 @@ def test_an_approved_goal_is_met_without_a_git_server(shop):
     shop.ok("review", goal, "--approve")
     shop.work()
     assert shop.ok("show", goal)["judgement"]["verdict"] == "met"
-    assert "Assumed:" not in shop.prompts("work")
+    # The planner's own assumption is quoted, but the agent is not asked for any.
+    assert "`Assumed:`" not in shop.prompts("work")

@@ -88,7 +88,9 @@ def test_a_reviewer_is_shown_the_failure_and_its_reason_is_kept(shop, nodes, ori
         reviewer.call(call.operation, call.arguments)
     before = len(runs())
     member.land()
-    flag = "changed tests: tests/price; reason: the price was to rise."
+    flag = (
+        "changed tests: tests/price; the old ones fail, but it was approved: the price was to rise."
+    )
     assert outcome(member, task) == (CHANGED, {"tests_changed": flag})
     assert len(runs()) == before + 1, "the lander reuses the reviewer's run"
     assert member.client.call("report", {})["causes"] == []
