@@ -206,3 +206,10 @@ def test_every_exit_code_is_documented() -> None:
     for found in classes:
         classes += found.__subclasses__()
     assert {str(found.exit_code) for found in classes} <= set(table)
+
+
+def test_the_guides_of_one_repository_give_no_two_tasks_the_same_title() -> None:
+    section = (DOCS / "index.md").read_text().partition("## One repository")[2].partition("##")[0]
+    text = "".join((DOCS / name).read_text() for name in ("quickstart.md", *LINK.findall(section)))
+    titles = re.findall(r"mesh create '([^']+)'", text)
+    assert len(set(titles)) == len(titles) > 10

@@ -47,21 +47,21 @@ def follow(reader: Reader, name: str):
     return origin
 
 
-def meet_goal(reader: Reader, name: str):
+def meet_goal(reader: Reader, name: str, title: str):
     origin = follow(reader, name)
     assert landed_titles(origin) == LANDED
-    assert reader.first.ok("show", "/shop/Local prices")["judgement"]["verdict"] == "met"
+    assert reader.first.ok("show", f"/shop/{title}")["judgement"]["verdict"] == "met"
     return origin
 
 
 def test_the_guide_to_goals_meets_one_and_imports_a_plan(reader: Reader) -> None:
-    origin = meet_goal(reader, "goals.md")
+    origin = meet_goal(reader, "goals.md", "Local prices")
     assert "Keep amounts in cents" in sh(origin, "git show main:cart.py")
     assert [task["title"] for task in reader.first.ok("ready")] == ["Store orders"]
 
 
 def test_the_second_machine_meets_a_goal_while_the_first_is_off(reader: Reader) -> None:
-    meet_goal(reader, "machines.md")
+    meet_goal(reader, "machines.md", "Prices in yen")
     assert [task["title"] for task in reader.second.ok("ready")] == ["Fix the footer"]
 
 

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
 
@@ -22,9 +23,11 @@ def test_five_agents_find_each_other_by_mdns_and_share_a_backlog(network, tmp_pa
     hub.mesh("init", "--name", "swarm")
     hub.up()
     # The agents stay while this task is claimed, and the others wait for it.
-    start = hub.call("create", title="start")["id"]
+    create = partial(hub.call, "create", under=hub.call("create", title="Jobs", kind="swarm")["id"])
+    start = create(title="start")["id"]
     hub.call("claim", node=start, session="person")
-    tasks = [hub.call("create", title=f"job {n}", after=[start])["id"] for n in range(20)]
+    tasks = [create(title=f"job {n}", after=[start])["id"] for n in range(20)]
+    unrelated = hub.call("create", title="Fix the footer")["id"]
     ticket = hub.mesh("invite", "--reusable", "--no-address")["ticket"]
     (tmp_path / "agent.py").write_text(AGENT)
     with ExitStack() as stack:
@@ -41,3 +44,5 @@ def test_five_agents_find_each_other_by_mdns_and_share_a_backlog(network, tmp_pa
     results = [hub.call("show", node=task)["result"] for task in tasks]
     assert [result["text"] for result in results] == [f"JOB {n}" for n in range(20)]
     assert len({result["by"] for result in results}) > 1
+    assert hub.call("show", node=unrelated)["stage"] == "ready"
+    assert (tmp_path / hosts[0].name / ".gitignore").read_text() == "*\n"

@@ -30,4 +30,5 @@ def test_the_guide_meets_its_goal_and_prints_what_it_shows(shop):
             parts = re.split(r"/home/you/shop|\b(?=\w*\d)\w{8,12}\b|\(\d+s\)", line.strip())
             assert re.search(".*".join(map(re.escape, parts)), printed), (line, printed)
     assert shop.landed() == ["List the items"]
+    shop.ok("setup", "--remove")
     assert shop.run("link").returncode == 5

@@ -61,5 +61,5 @@ def test_every_task_of_the_guide_is_merged(reader, gitea):
     gitea.label(gitea.open_issue("stranger", "Add a search"))
     follow(1)
     eventually(lambda: has_merged(3))
-    assert gitea.git("git show main:cart main:checkout").split() == ["cool"] * 2
+    assert gitea.git("git show main:coupon main:checkout").split() == ["cool"] * 2
     assert (gitea.pull_numbers(), blocks) == ([1, 2, 3, 5], [])

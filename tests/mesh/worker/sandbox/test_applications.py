@@ -66,7 +66,8 @@ def test_the_guide_runs_and_a_bad_migration_returns_to_its_agent(shop):
     outputs = []
     for kind, block in re.findall(r"(?ms)^```(sh|toml)\n(.*?)^```", GUIDE):
         if kind == "toml":
-            (shop.clone / PATH).write_text(block)
+            file = shop.clone / PATH
+            file.write_text(file.read_text().replace("[sandbox]", f"{block}\n[sandbox]"))
             continue
         script = block.replace("setup", "setup --yes").replace("jobs 3", "jobs 3 --until-empty")
         outputs += shop.sh(f"{mesh}\n{script}").splitlines()
