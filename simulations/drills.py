@@ -269,7 +269,8 @@ DRILLS: Final[dict[str, Drill]] = {
         "the clock ignores other nodes' timestamps (`mesh.replica.state.entry_store`)",
         plant("mesh.replica.state.entry_store:EntryStore", "observe", bugs.ignores_remote_stamps),
         evolve(_KILLS, faults=("step",)),
-        ("stamps",),
+        # A write whose timestamp is too low can also lose to the value that it replaces.
+        ("stamps", "read your writes"),
     ),
     "removals remove nothing": Drill(
         "removals have no effect on any host (`mesh.worknode.store`)",
