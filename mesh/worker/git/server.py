@@ -23,7 +23,7 @@ from mesh.worker.git.task_branch import CONTINUED
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.protocols import Client
 
-#: `UNDELETED/VIA/BRANCH` is a needless branch that an outage has left on the server.
+#: `UNDELETED/VIA/BRANCH` is a needless branch that is still on the server.
 UNDELETED: Final = "refs/mesh/undeleted"
 #: Suffixes of the branches that are always overwritten: for a checkpoint, and for finding out what
 #: a server refuses.
@@ -155,7 +155,12 @@ class ServerRemote:
         except Unavailable:
             for branch in branches:
                 if commit := self.link.known(branch):
-                    self.repository.set_reference(f"{UNDELETED}/{self.via}/{branch}", commit)
+                    self.delete_later(branch, commit)
+
+    def delete_later(self, branch: str, commit: str) -> None:
+        """Leave *branch* to `finish_deletions`, if the server has it at *commit*."""
+        if self.link.known(branch) == commit:
+            self.repository.set_reference(f"{UNDELETED}/{self.via}/{branch}", commit)
 
     def finish_deletions(self, references: Mapping[str, str]) -> None:
         """Delete the branches that *references* list as `UNDELETED`, unless they have moved."""

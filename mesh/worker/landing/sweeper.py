@@ -131,6 +131,9 @@ def _sweep(lander: Lander, tip: str, branches: dict[str, str]) -> dict[str, str]
             with suppress(MeshError), repository.lock(task := _task_of(name), wait=False):
                 # An attempt may have added to it before the lock was taken.
                 if repository.resolve(name) == commit:
+                    if isinstance(lander.remote, ServerRemote):
+                        # A duplicate run may have pushed it again, after the landing deleted it.
+                        lander.remote.delete_later(name.removeprefix("refs/heads/"), commit)
                     _delete(repository, name)
                     awaited.discard(name)
                     if task not in map(_task_of, awaited):

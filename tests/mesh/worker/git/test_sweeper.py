@@ -118,3 +118,16 @@ def test_a_checkpoint_is_deleted_if_it_is_pushed_after_its_task_has_landed(worke
     restarted = worker(branch="main")
     restarted.landing.step(restarted.client)
     assert sh(origin, "git for-each-ref --format='%(refname:short)' refs/heads/mesh") == needed
+
+
+def test_a_branch_is_deleted_if_a_duplicate_run_pushes_it_after_the_landing(
+    worker, origin, monkeypatch
+):
+    monkeypatch.setattr(sweeper, "PAUSE_S", 0)
+    member = worker(branch="main")
+    member.do(member.client.new("Task"), "touch made")
+    worker("two", branch="main").land()
+    sh(member.clone, f"git push -q origin {branches(member)}")
+    for _ in range(2):
+        member.landing.step(member.client)
+    assert not sh(origin, "git for-each-ref refs/heads/mesh")
