@@ -10,6 +10,7 @@ Source: Khanna, Kunal, Pierce, "A formal investigation of diff3", FSTTCS 2007.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher
 from functools import lru_cache
@@ -43,7 +44,8 @@ def merge(base: str, first: str, second: str) -> str:
     Three-way merge two edited versions of the text *base*, line by line.
 
     Changes to different lines both apply, and an identical change applies once. Insertions at the
-    same place are both kept, those of *first* in front. Anything else is a conflict.
+    same place are both kept, those of *first* in front. A move neither restores a line that the
+    other side has deleted, nor doubles one that it has moved too. Anything else is a conflict.
     """
     lines = _lines(base)
     hunks = sorted([*_hunks(lines, _lines(first), 0), *_hunks(lines, _lines(second), 1)])
@@ -54,7 +56,26 @@ def merge(base: str, first: str, second: str) -> str:
         merged += lines[position:start]
         merged += _resolve(lines, start, end, group)
         position = end
-    return "\n".join(merged + lines[position:])
+    merged += lines[position:]
+    if CONFLICT_START not in merged:
+        merged = list(_without_surplus(merged, base, first, second))
+    return "\n".join(merged)
+
+
+def _without_surplus(merged: list[str], *texts: str) -> Iterator[str]:
+    """
+    Keep a unique line of the base at most once, and only if both sides still have it.
+
+    A diff takes a move for an insertion, which would restore or double the line. Lines also seem
+    to move when two replicas have merged the same insertions in different orders.
+    """
+    base, first, second = (Counter(_lines(text)) for text in texts)
+    seen: set[str] = set()
+    for line in merged:
+        is_unique = line.strip() and base[line] == 1 and max(first[line], second[line]) == 1
+        if not is_unique or (first[line] and second[line] and line not in seen):
+            seen.add(line)
+            yield line
 
 
 def _lines(text: str) -> list[str]:

@@ -53,3 +53,8 @@ def test_a_very_long_change_is_one_hunk_and_loses_nothing():
     merged = merge(*map("\n".join, (base, first, second)))
     assert has_conflict(merged)
     assert {"top", "middle", "bottom"} <= set(merged.split("\n"))
+
+
+@pytest.mark.parametrize("second", ["bcde", "bcade"])
+def test_a_move_neither_restores_nor_doubles_a_line(second):
+    assert merge(*map("\n".join, ("abcde", "bcdea", second))) == "\n".join(second)

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from capability import ops
@@ -29,6 +29,12 @@ def read(edits):
 
 
 @given(STEPS)
+# Both sides have seen two insertions in one order, and their merged ancestor has the other.
+@example([
+    ("insert", 1, 11), ("sync", 0, 0), ("insert", 0, 1), ("insert", 2, 7), ("replace", 1, 0),
+    ("sync", 1, 1), ("sync", 1, 6), ("insert", 2, 1), ("sync", 0, 2), ("sync", 1, 0),
+    ("replace", 1, 1), ("replace", 0, 2),
+])  # fmt: skip
 def test_replicas_converge_and_lose_no_edit(steps):
     replicas, added, removed = [{}, {}, {}], set(BASE), set()
     for dot, (action, replica_index, position) in enumerate(steps):
