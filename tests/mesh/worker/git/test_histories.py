@@ -162,10 +162,11 @@ class History:
         self._write(checkout)
         self.random.choice([self.push, self.push, self.force_push])()
         action = self.random.choice(["merge", "merge", "rebase", "stash", "push", "private"])
+        line = f"x-{next(self.numbers)}"
         script = {
             "merge": f"{COMMIT}; git pull -q --no-rebase --no-edit origin main || true; {RESOLVE}",
             "rebase": f"{COMMIT}; git pull -q --rebase origin main || git rebase --abort",
-            "stash": f"{COMMIT}; echo x >> .gitignore; git stash -q; git stash pop -q",
+            "stash": f"{COMMIT}; echo {line} >> .gitignore; git stash -q; git stash pop -q",
             "push": f"{COMMIT}; git push -q origin HEAD:main || true",
             "private": f"{COMMIT}; git merge -q --no-edit private",
         }[action]
