@@ -273,7 +273,9 @@ async def invite(context: Context, args: InviteArgs) -> InviteResult:
         await issue_ticket(node, terms, addresses, is_reusable=is_reusable)
         for _ in range(args["uses"])
     ]
-    warn_of_lesser_role(context, role, under)
+    # The remedy would make a coordinator of everyone who gets hold of the ticket.
+    if not is_reusable:
+        warn_of_lesser_role(context, role, under)
     result: InviteResult = {
         "ticket": tickets[0],
         "tickets": tickets,

@@ -116,7 +116,7 @@ def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> 
         "Acceptance criteria": brief["acceptance"] and block(brief["acceptance"]),
         "The agent's summary": brief["summary"] and block(brief["summary"]),
         "Local check": "\n\n".join((checked, *remarks)),
-        "Cost": ", ".join(cost),
+        "Cost": f"{', '.join(cost)}, not counting reviews",
     }
 
 
