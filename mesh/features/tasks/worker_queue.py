@@ -190,6 +190,9 @@ class _Waiter:
                     # The claim may yet be written; the worker's next call would then return it.
                     raise
             else:
+                # After a race, a ready task is refused until the reconciler has set its status.
+                if view is None and self._selected and self._selected[-1] in self._selected[:-1]:
+                    self.queue.withhold(self._selected[-1], _POLL_S)
                 if view is None or not await _fail_if_taken_too_often(self.context, view):
                     return None if view is None else _claimed(self.context, view)
 

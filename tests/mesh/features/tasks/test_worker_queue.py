@@ -11,7 +11,7 @@ import pytest
 import trio
 from attrs import evolve
 
-from mesh.core.errors import Unavailable
+from mesh.core.errors import Precondition, Unavailable
 from mesh.features.tasks import claims, worker_queue
 from mesh.features.tasks.claim_reaper import release_dead_claims
 from mesh.features.tasks.eligibility import TaskFilter
@@ -233,3 +233,20 @@ async def test_a_refusal_ends_with_a_change_above_the_task_or_of_the_worker_s_gr
         await anna.do("move", node=nested, under=mine)
         await mesh.agree(anna, ben)
         assert await title_claimed(ben, "a", under=mine) == "moved"
+
+
+async def test_a_task_that_is_offered_but_refused_does_not_occupy_a_worker(tmp_path, monkeypatch):
+    async with mesh_of(tmp_path) as mesh:
+        anna, prepare = Member(evolve(mesh.anna.context, has_listener=True)), claims.prepare_claim
+        refused = {id_bytes(await anna.new("stuck", priority="0"))}
+        await anna.new("other")
+
+        def refusing(context, task, *more):
+            if task in refused:
+                raise Precondition("the task is completed")
+            return prepare(context, task, *more)
+
+        monkeypatch.setattr(claims, "prepare_claim", refusing)
+        assert await title_claimed(anna, "a", seconds=10) == "other"
+        refused.clear()
+        assert await title_claimed(anna, "b", seconds=10) == "stuck"
