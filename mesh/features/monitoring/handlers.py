@@ -68,7 +68,7 @@ async def health(context: Context, _: HealthArgs) -> list[CheckResult]:
     # A node that fails a critical check may not answer further questions.
     if all(result["ok"] for result in results if result["critical"]):
         with suppress(MeshError):
-            await warnings.warn(context, {}, expects_worker=True)
+            await warnings.add_warnings(context, expects_worker=True)
     return results
 
 

@@ -20,7 +20,11 @@ from mesh.worknode.stage import Stage
 _LOOKED_AT_MAX: Final = 200
 
 
-async def warn(context: Context, _: WarningsArgs, *, expects_worker: bool = False) -> list[str]:
+async def warn(context: Context, _: WarningsArgs) -> list[str]:
+    return await add_warnings(context, expects_worker=False)
+
+
+async def add_warnings(context: Context, *, expects_worker: bool) -> list[str]:
     """
     Add a warning for each cause to the response, and return them.
 
