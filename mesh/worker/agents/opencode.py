@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from mesh.worker.agents import opencode_database
 from mesh.worker.agents.conversations import Conversation
+from mesh.worker.agents.metering import NOTHING, Counts
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, below, parse_document
 
@@ -36,6 +37,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
     match event:
         case {"type": "step_start"}:
             transcript.set_answer("")
+            # Its usage comes only after its tools, too late for a budget to stop the next request.
+            transcript.unreported = transcript.repeated
         case {"type": "tool_use", "part": {"tool": "task", "state": {"status": "completed"}}}:
             # The requests of a subagent are not among the events.
             transcript.omits_usage = True
@@ -51,6 +54,7 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
                 cached=count(tokens, "cache", "read"),
                 output=count(tokens, "output") + count(tokens, "reasoning"),
             )
+            transcript.repeated, transcript.unreported = _repeated(tokens), NOTHING
             if (cost := number(step, "cost")) is not None:
                 transcript.cost_usd = (transcript.cost_usd or 0) + cost
             reason = step.get("reason")
@@ -61,6 +65,13 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             message = f"{error.get('name', 'error')}: {data.get('message', '')}"
             status, name = count(data, "statusCode") or None, error.get("name")
             transcript.error = AgentError(message, status, is_of_request=name == "APIError")
+            transcript.unreported = NOTHING
+
+
+def _repeated(tokens: object) -> Counts:
+    """Return a step's input as the next step would count it: from the cache, if there is one."""
+    cached = count(tokens, "cache", "read") + count(tokens, "cache", "write")
+    return Counts(0 if cached else count(tokens, "input"), cached, 0, None)
 
 
 def _read_log(transcript: Transcript, line: str) -> None:

@@ -248,10 +248,15 @@ class AgentRun:
     def _charge(self) -> Transcript:
         """Add the usage of the turn that has ended to the run's, and return its transcript."""
         transcript = self.transcript
-        self._used = self._used.plus(self._meter.charge(self._own(), transcript.totals))
+        self._used = self._with_turn(self._meter)
         self._priced_tokens += self._meter.priced_tokens
         self._remember()
         return transcript
+
+    def _with_turn(self, meter: Meter) -> Counts:
+        """Charge this turn to *meter*. An unreported request stays unpriced, and is estimated."""
+        turn = meter.charge(self._own(), self.transcript.totals)
+        return self._used.plus(turn).plus(self.transcript.unreported)
 
     def _own(self) -> Counts:
         """Return this turn's usage. Until the agent has summed it up, its files know more."""
@@ -268,7 +273,7 @@ class AgentRun:
 
     def _read_meter(self) -> None:
         meter, self._metered_s = evolve(self._meter), self.clock()
-        used = self._used.plus(meter.charge(self._own(), self.transcript.totals))
+        used = self._with_turn(meter)
         if (usage := self._usage(used, self._priced_tokens + meter.priced_tokens)) != self.usage:
             self.usage = usage
             # The node logs this if the worker is killed, so no later run may charge it.

@@ -11,7 +11,7 @@ from typing import Any, Final
 from attrs import define, field, frozen
 
 from mesh.worker.agents.conversations import Conversation
-from mesh.worker.agents.metering import Counts
+from mesh.worker.agents.metering import NOTHING, Counts
 from mesh.worker.confinement import STATE_FOLDER
 from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
@@ -150,6 +150,10 @@ class Transcript:
     is_compacted: bool = False
     #: Whether a subscription's allowance was used up, and paid credits served instead.
     is_overage: bool = False
+    #: The least that the next request takes, since it repeats the last one's input.
+    repeated: Counts = NOTHING
+    #: The least that a request has taken which is answered, but not reported yet.
+    unreported: Counts = NOTHING
 
     @property
     def own(self) -> Counts:

@@ -10,6 +10,7 @@ import pytest
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.metering import Counts, Meter
 from mesh.worker.agents.requests import Requests
+from mesh.worker.agents.transcript import Transcript
 
 NOISE = [b"", b"\xff{", b"[1]", b'{"payload": {"info": null}}', b'{"tokens": 1}', b"x" * 999]
 
@@ -63,3 +64,13 @@ def test_a_cost_may_or_may_not_include_a_turn_that_was_stopped(totals, priced):
     meter.charge(Counts(900), None)
     assert meter.charge(Counts(100), Counts(totals, cost_usd=1)).tokens == 100
     assert meter.priced_tokens == priced
+
+
+@pytest.mark.parametrize(("cached", "least"), [(0, Counts(60, 0, 0)), (20, Counts(0, 40, 0))])
+def test_opencodes_request_counts_while_its_tools_run(cached, least):
+    transcript, unreported = Transcript(), []
+    tokens = {"input": 60, "output": 7, "cache": {"read": cached, "write": cached}}
+    for kind in ("step_start", "step_finish") * 2:
+        PROFILES["opencode"].read_event(transcript, {"type": kind, "part": {"tokens": tokens}})
+        unreported.append(transcript.unreported)
+    assert unreported == [Counts(), Counts(), least, Counts()]
