@@ -82,6 +82,10 @@ def corrected(release, results):
     # Workers are named by machine, and those of one machine share a cause.
     text = re.sub(r"the worker with process id \d+ on", "a worker on", json.dumps(results))
     results = json.loads(re.sub(r'("worker_paused [0-9a-f]+) \d+"', r'\1"', text))
+    # The hint for a paused task names what to resume, where it led back to itself.
+    for query, paused in ("suspended 3pnzs7wy", "3pnzs7wy"), ("Held fu7galeh", "jr4oodgt"):
+        if shown := results.get(f"show {query}"):
+            shown["wait"]["hint"] = f"mesh resume {paused}"
     # A check that has passed before a review is shown.
     for query, result in results.items():
         if query.startswith(("diff passed ", "diff silent ", "diff refused ")):
