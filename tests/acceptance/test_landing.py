@@ -126,8 +126,9 @@ def test_every_task_lands_once_and_every_commit_passes(
         ben.drop()
         time.sleep(PARTITION_S / 6)
         (ledger / "hang-cleo").touch()
-        wait_for("a task on cleo", (ledger / "hanging").exists)
-        cut_s, hanging = time.monotonic(), (ledger / "hanging").read_text().strip()
+        named = ledger / "hanging"
+        wait_for("a task on cleo", lambda: named.exists() and named.read_text())
+        cut_s, hanging = time.monotonic(), named.read_text().strip()
         wait_for("a checkpoint", lambda: anna.attempt("diff", ids[hanging]).code == 0)
         time.sleep(5)
         workers[cleo].kill()

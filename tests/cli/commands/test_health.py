@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -64,9 +63,7 @@ def test_alert_recipient_is_notified_with_a_hint(founded: Machine, tmp_path: Pat
     founded.ok("config", "set", "alerts", f"file:{file}")
     founded.ok("config", "set", "programs", "false")
     founded.ok("spawn", "--name", "builder", "--restart", "never", "--", "false")
-    deadline_s = time.monotonic() + 30
-    while not file.exists() and time.monotonic() < deadline_s:
-        time.sleep(0.05)
+    wait_until(lambda: file.exists() and file.read_text().endswith("\n"))
     (line,) = file.read_text().splitlines()
     alert = json.loads(line)
     assert (alert["check"], alert["severity"], alert["state"]) == ("processes", "high", "raised")
