@@ -127,14 +127,18 @@ def test_every_command_and_tool_that_a_confined_agent_is_told_of_works(shop):
     assert [item["title"] for item in shop.ok("review")] == ["later"]
 
 
-@pytest.mark.slow
-def test_a_stack_of_pull_requests_is_reviewed_and_merged(shop, stand_in, monkeypatch):
+def use_forge(shop, stand_in, monkeypatch):
     monkeypatch.setenv(stand_in.variable, stand_in.token())
     stand_in.git(f"git fetch -q {shop.site.origin} +main:main")
     shop.site.sh(
         f"git remote set-url origin {stand_in.git_url}; git config mesh.forgePoll 0.5; "
         f"git config mesh.forgeUrl {stand_in.url}"
     )
+
+
+@pytest.mark.slow
+def test_a_stack_of_pull_requests_is_reviewed_and_merged(shop, stand_in, monkeypatch):
+    use_forge(shop, stand_in, monkeypatch)
     shop.set_up(file="pull-request = true\nstack = true\nopen-stacks = true")
     upper = shop.new("upper", "--after", shop.new("lower"))
     with shop.working():
@@ -218,3 +222,31 @@ def test_an_approved_goal_is_met_without_a_git_server(shop):
     assert shop.ok("show", goal)["judgement"]["verdict"] == "met"
     # The planner's own assumption is quoted, but the agent is not asked for any.
     assert "`Assumed:`" not in shop.prompts("work")
+
+
+@pytest.mark.slow
+def test_a_rejected_task_moves_up_the_ladder(shop):
+    shop.set_up(
+        file='[models.custom]\nimplement = ["small", "large"]',
+        agent="""
+        work() { echo $MESH_MODEL >> cart; echo 'DONE: written'; }
+        review() { grep -q large cart && echo 'APPROVE: fine' || echo 'REJECT: too plain'; }""",
+    )
+    shop.new("cart")
+    shop.work()
+    assert shop.site.sh("git show main:cart", shop.site.origin).split() == ["small", "large"]
+
+
+@pytest.mark.slow
+def test_only_a_trusted_authors_issue_is_worked_reviewed_and_merged(shop, stand_in, monkeypatch):
+    use_forge(shop, stand_in, monkeypatch)
+    shop.site.sh("git config mesh.trust author:owner")
+    shop.set_up(file='pull-request = true\nissues = "mesh"')
+    for author in ("stranger", "owner"):
+        stand_in.label(stand_in.open_issue(author, author))
+    with shop.working():
+        shop.until(lambda: stand_in.pulls)
+        stand_in.merge(*stand_in.pulls)
+        shop.until(lambda: "owner" in [it["title"] for it in shop.ok("list", "--stage", "done")])
+    assert shop.runs() == ["work owner", "review Check: owner"]
+    assert {task["title"] for task in shop.ok("list", "--kind", "task")} >= {"stranger"}
