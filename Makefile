@@ -107,7 +107,9 @@ $(AGENTS_DIR)/.installed: tests/agents/package.json
 	npm install --prefix $(AGENTS_DIR) --ignore-scripts --no-audit --no-fund
 	@touch $@
 
+# A stopped Codex leaves an empty /tmp/.git, which would put later tests inside a repository.
 test-agents: sandbox-tools $(AGENTS_DIR)/.installed
+	trap 'rmdir /tmp/.git 2>/dev/null || true' EXIT; \
 	unshare --net --map-root-user env -i LANG=C.UTF-8 AGENTS_DIR=$(AGENTS_DIR) \
 	  PATH="$(abspath $(BIN)):$$PATH:/usr/sbin:/sbin" sh -c 'ip link set lo up && exec "$$@"' sh \
 	  python -m pytest -m slow --timeout=300 --basetemp $(AGENTS_DIR)/tmp tests/agents
