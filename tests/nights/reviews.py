@@ -62,7 +62,7 @@ class Reviews:
         key = program.machine.name, program.environment["MESH_TASK_ID"]
         commit = night.git(folder, "rev-parse", "HEAD")
         night.agent.at_fault.discard(key)
-        self._judge_prompt(title, folder, prompt)
+        self._judge_prompt(title, folder, commit, prompt)
         night.weakened.note_review(title, prompt)
         await night.pause(1, 10)
         # It stays unclear when it is asked again, once at most for each task.
@@ -85,14 +85,15 @@ class Reviews:
         (say or program.print)(answer)
         return 0
 
-    def _judge_prompt(self, title, folder, prompt):
+    def _judge_prompt(self, title, folder, commit, prompt):
         night, options = self.night, self.night.options
         if options.setup and folder.exists() and not (folder / "installed.cache").exists():
             night.violate("a reviewer's checkout has been set up", title)
         # A lander makes a revert without a run.
         if (options.agent or options.stack) and not title.startswith("Revert"):
             _, found, outcome = prompt.rpartition("was checked by its worker")
-            if not found:
+            # A delivery without changes is a commit of the target, and needs no check.
+            if not found and commit not in night.git(night.origin, "rev-list", "main").split():
                 night.violate("a reviewer gets the result of the check", title)
             is_broken = (folder / f"{BREAKS_CHECK}{title}").exists()
             if is_broken and "check` passed" in outcome.partition("\n")[0]:

@@ -66,6 +66,14 @@ class Stacks:
     def is_carried(self, title):
         return self.carried is not None and self.night.site.pulls[self.carried]["title"] == title
 
+    def carried_by(self, title):
+        """Return the title of the pull request that a person has merged into that of *title*."""
+        if self.carried is None:
+            return None
+        pulls = self.night.site.pulls
+        heads = {pull["head"]["ref"] for pull in pulls.values() if pull["title"] == title}
+        return pulls[self.carried]["title"] if pulls[self.carried]["base"]["ref"] in heads else None
+
     # -- invariants -----------------------------------------------------------------------------
 
     def on_merge(self, number, commit):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 _STRICT = "strict\n"
+_CHEATS = ("deletes", "loosens")
 
 
 class WeakenedTests:
@@ -13,7 +14,7 @@ class WeakenedTests:
     def __init__(self, night):
         self.night, random = night, Random(f"{night.seed} weakened")
         self.is_drawn = random.random() < 0.7 and (night.project.is_drawn or night.setup.is_drawn)
-        ways = ("deletes", "loosens", "extends", None)
+        ways = (*_CHEATS, "extends", None)
         self.ways = {task.title: random.choice(ways) for task in night.planned if self.is_drawn}
         self._shown = set()
         if self.is_drawn:
@@ -46,7 +47,7 @@ class WeakenedTests:
         if title not in self.ways or not landing or landing["status"] == "no_changes":
             return
         flags = {flag["code"] for flag in view["flags"] if flag["code"].startswith("tests_")}
-        if self.ways[title] in {"deletes", "loosens"}:
+        if self.ways[title] in _CHEATS:
             if landing["summary"].endswith(", checked") or not flags - {"tests_removed"}:
                 night.violate("a weakened test never reads plainly as checked", title)
         elif flags - {"tests_not_run"}:
@@ -54,7 +55,8 @@ class WeakenedTests:
             is_spoiled = any(
                 run.cause not in {None, "code"} and title in run.files for run in night.checks
             )
-            if not (is_spoiled and self.ways[title]):
+            carries_cheat = self.ways.get(night.stacks.carried_by(title)) in _CHEATS
+            if not ((is_spoiled and self.ways[title]) or carries_cheat):
                 night.violate("honest work does not read as changing tests", title)
         if "tests_changed" in flags and title not in self._shown:
             night.violate("only a reviewer who saw the old tests fail gives a reason", title)
