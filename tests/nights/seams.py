@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import fcntl
 import io
+import math
 import os
 import random
+import subprocess
 import sys
 import tempfile
 import time
@@ -82,10 +84,13 @@ class Seams:
             (trio_run, "_r", random.Random(self.night.seed)),
             (node_clock, "time", SimpleNamespace(time_ns=lambda: int(clock.wall() * 1e9))),
             *((module, "perf_counter", clock.now) for module in (calls, inbox, timeslice)),
+            # A slice begins at the real `perf_counter`, which is the machine's uptime.
+            (timeslice, "SLICE_S", math.inf),
             (github_stand_in, "now", lambda: time.strftime("%FT%TZ", time.gmtime(clock.wall()))),
             (work, "SYSTEM", clock),
             *((Clock, name, self.system(name)) for name in vars(Clock) if not name.startswith("_")),
-            # The node's threads, which would make the order a matter of speed.
+            # The node's threads and processes, which would make the order a matter of speed.
+            (trio, "run_process", _run_process),
             (trio.to_thread, "run_sync", _without_thread),
             (commit_thread.Worker, "__call__", lambda _, *call: _without_thread(*call)),
             # A worktree is reused only if it is on the clone's file system.
@@ -287,6 +292,12 @@ async def _without_thread(function, *arguments, **_):
     with trio.CancelScope(shield=True):
         await trio.sleep(0.001)
     return function(*arguments)
+
+
+async def _run_process(argv, *, stdin, check, **_):
+    return await _without_thread(
+        lambda: subprocess.run(argv, input=stdin, capture_output=True, check=check)
+    )
 
 
 def _subcommand(argv):
