@@ -60,6 +60,7 @@ class People:
         with suppress(MeshError):
             await host.do("review", node=task["id"], approve=True, commit=task["commit"])
             (self.accepted if task["about"] == "goal" else self.approved).add(task["id"])
+            night.refusals.note_approval(host, task["id"])
             night.log("person", f"on {host.name}, approves {task['id']} ({task['about']})")
 
     def _is_expected(self, task):

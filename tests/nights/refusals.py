@@ -27,6 +27,8 @@ class Refusal:
         is_cut_off: The network is partitioned shortly before it is made.
         made_s: When the node accepted it.
         subtasks: Those of a rejected breakdown, or the open ones of a cancelled goal.
+        heard_by: The nodes that are known to have it.
+        is_lifted: A person on one of those has since approved the task.
     """
 
     kind: str
@@ -39,6 +41,8 @@ class Refusal:
     is_pending: bool = True
     made_s: float | None = None
     subtasks: set = field(factory=set)
+    heard_by: set = field(factory=set)
+    is_lifted: bool = False
 
     @property
     def word(self):
@@ -104,6 +108,7 @@ class Refusals:
         # The invariants are read on one machine, which must have heard of it.
         while not night.network.agrees():  # noqa: ASYNC110
             await trio.sleep(1)
+        one.heard_by = {machine.host.name for machine in night.machines}
         await trio.sleep(10)
         if one in self.made("cancellation"):
             await self._clear_away(host)
@@ -136,7 +141,11 @@ class Refusals:
             # The goal may have moved on, and a rejection is of whatever it then offers.
             one.kind = "breakdown" if "breakdown_approved" in said else said.get("about", one.kind)
             one.subtasks = {subtask["id"] for it in listed for subtask in it["subtasks"]}
-        one.made_s = self.night.clock.now()
+        one.made_s, one.heard_by = self.night.clock.now(), {host.name}
+
+    def note_approval(self, host, task):
+        for one in self.made("delivery"):
+            one.is_lifted |= one.task == task and host.name in one.heard_by
 
     async def _below(self, host):
         listed = await host.do("list", under=self.night.goal.id, kind="task")
@@ -175,7 +184,8 @@ class Refusals:
     async def _audit_work(self, host, files, alerted):
         """What is done in spite of a person is flagged and needs one, and nothing else is."""
         night = self.night
-        rejected = {one.task for one in self.made("delivery") if one.word not in files}
+        standing = (one for one in self.made("delivery") if not one.is_lifted)
+        rejected = {one.task for one in standing if one.word not in files}
         barred = {task for one in self.drawn if one.made_s for task in one.subtasks}
         # A later comment counts as a person's response.
         commented = {one.title for one in night.corrections.drawn if one.kind == "comment"}
