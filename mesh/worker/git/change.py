@@ -76,6 +76,18 @@ class Change:
         theirs = evolve(start, commit=self.base).files()
         return sorted(set(theirs).difference(evolve(start, commit=self.commit).files()))
 
+    def copied_bases(self, start: Change) -> list[str]:
+        """Return the bases of *start* whose commits a rebase has copied into this change."""
+        if start.rests_on(self.bases):
+            return []
+
+        def authorships(tip: str) -> set[str]:
+            listing = ("--no-merges", "--format=%at %ae %s", tip, "--not", *self.bases, "--")
+            return set(self.repository.git("rev-list", *listing).split("\n")[1::2])
+
+        own = authorships(self.commit)
+        return [base for base in start.bases if (lost := authorships(base)) and lost <= own]
+
     def has_same_patch(self, other: Change) -> bool:
         """Whether both add and remove the same lines in the same files, wherever these stand."""
         return self._patch() == other._patch()

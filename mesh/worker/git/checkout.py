@@ -119,7 +119,7 @@ class GitCheckout:
 
     def _finish(self, report: Report) -> Report:
         branch, repository = self.branch, self.branch.repository
-        change = self._change(branch.commit(self.base))
+        change = self._commit()
         commit, files = change.commit, change.files()
         if report.outcome is Outcome.DONE:
             if problems := self._problems(change):
@@ -154,6 +154,13 @@ class GitCheckout:
             # After a takeover the record belongs to the new attempt.
             records=report.records if report.outcome is Outcome.LOST else (*report.records, record),
         )
+
+    def _commit(self) -> Change:
+        change = self._change(self.branch.commit(self.base))
+        copied = change.copied_bases(self.start) if self.remote is not None else []
+        if copied and self.branch.worktree.is_usable():
+            return self._change(self.branch.rejoin(copied))
+        return change
 
     def _change(self, commit: str) -> Change:
         """Measure *commit*, into which the command may have merged newer work of others."""

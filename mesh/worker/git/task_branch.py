@@ -207,6 +207,15 @@ class TaskBranch:
             self.repository.git("update-ref", "-d", f"refs/heads/{saved}")
         return self.worktree.head()
 
+    def rejoin(self, bases: Sequence[str]) -> str:
+        """Make *bases* ancestors again without changing a file; return the branch's new tip."""
+        head = self.worktree.head()
+        unresolved = conflicts.trailers(conflicts.recorded(self.repository, head))
+        tree = self.repository.git("rev-parse", f"{head}^{{tree}}")
+        message = f"Merge the bases that a rebase has copied\n{unresolved}"
+        self._switch(commit := self.repository.commit_tree(tree, [head, *bases], message))
+        return commit
+
     def close(self) -> None:
         """Remove the task's worktree, unless it contains work that is not on the task's branch."""
         worktree = self.worktree

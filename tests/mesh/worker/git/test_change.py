@@ -294,3 +294,21 @@ def test_only_the_deliverers_patch_is_shown(
     nodes.agree()
     shown = member.client.call("diff", {"node": task})
     assert "+real" in shown["patch"] and shown["check"] is None
+
+
+@pytest.mark.parametrize("end", ["merged", "squashed", "cancelled"])
+def test_a_rebase_does_not_make_a_prerequisite_the_tasks_own_work(worker, origin, nodes, end):
+    member = worker(branch="main", stack=True, squash=end == "squashed")
+    lower = member.client.new("Lower")
+    upper = member.client.new("Upper", after=[lower])
+    member.do(lower, "echo lower > lower")
+    member.client.call("ready", {"claim": True, **member.workspace.task_filter})
+    checkout = member.begin(upper)
+    push(origin, "echo newer > newer")
+    sh(checkout.folder, "git pull -q --rebase origin main; cp lower upper")
+    assert member.end(checkout).done_arguments["files"] == ["upper"]
+    if end == "cancelled":
+        nodes.client().call("cancel", {"node": lower})
+    member.land()
+    landed = files_on(origin)
+    assert "lower" not in landed if end == "cancelled" else {"lower", "upper", "newer"} <= landed
