@@ -21,6 +21,8 @@ from mesh.worker.git.worktree import Worktree
 
 #: Earlier tips of the target that are considered as bases. A guess: a busy day's pushes.
 TIPS_MAX: Final = 500
+#: What a rebase or a cherry-pick keeps of a commit.
+AUTHORSHIP: Final = "%ae %at %s"
 #: Up to this many commits are looked up one by one, which mostly needs no process.
 _FEW: Final = 4
 _DIFFERENCE: Final = ("-r", "--no-renames", "--ignore-submodules=none")
@@ -82,7 +84,7 @@ class Change:
             return []
 
         def authorships(tip: str) -> set[str]:
-            listing = ("--no-merges", "--format=%at %ae %s", tip, "--not", *self.bases, "--")
+            listing = ("--no-merges", f"--format={AUTHORSHIP}", tip, "--not", *self.bases, "--")
             return set(self.repository.git("rev-list", *listing).split("\n")[1::2])
 
         own = authorships(self.commit)

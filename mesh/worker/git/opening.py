@@ -7,6 +7,7 @@ from typing import Final
 
 from attrs import asdict, frozen
 
+from mesh.worker.git.change import AUTHORSHIP
 from mesh.worker.git.worktree import Worktree
 
 _FILE: Final = "mesh-opening.json"
@@ -48,8 +49,8 @@ class Opening:
         repository = worktree.repository
 
         def unpublished(*tips: str) -> dict[str, str]:
-            """Return the authorship of each commit, which a rebase or a cherry-pick keeps."""
-            listing = ("--stdin", "--format=%at %ae %s", "--not", "--remotes", self.commit, "--")
+            """Return the authorship of each commit."""
+            listing = ("--stdin", f"--format={AUTHORSHIP}", "--not", "--remotes", self.commit, "--")
             wanted = "".join(f"{tip}\n" for tip in tips)
             lines = repository.git("rev-list", *listing, stdin=wanted).split("\n")
             return {

@@ -12,7 +12,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from mesh.core.errors import Precondition, Unavailable
-from mesh.worker.git.change import Change
+from mesh.worker.git.change import AUTHORSHIP, Change
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.server import ServerRemote
@@ -23,8 +23,7 @@ if TYPE_CHECKING:
     from mesh.features.landing.changes import StartingPoint
     from mesh.features.landing.revert_records import Original
 
-#: What a rebase keeps of a commit.
-_IDENTITY: Final = "--format=%H %ae %at %s"
+_IDENTITY: Final = f"--format=%H {AUTHORSHIP}"
 
 
 class CannotRevert(Precondition):
