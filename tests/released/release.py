@@ -25,6 +25,7 @@ COMMITS = {
     "0.2.0": "c1676bdfcd9b0a4be2ccbb53f9d07de41bcd5684",
     "0.3.0": "7c991a30adbe3c274073c5c41e724b586676a97f",
     "0.4.0": "d43379e7879b8dcc0e7c33d824d92a74a203e681",
+    "0.5.0": "145c18988d5637bc326bac027127472e66a6a45f",
 }
 #: The default is the oldest release, which lacks the most and is the baseline of the benchmarks.
 RELEASE, *_, LATEST = COMMITS

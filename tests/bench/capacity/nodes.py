@@ -207,7 +207,7 @@ class Project:
         options, script, _ = MODES[self._mode]
         script = f"echo >> {shlex.quote(str(self._starts))}\n{script}"
         words = ("work", "--under", self.id, "--jobs", str(jobs), *options)
-        words += ("--no-keep-awake",) if self._node.version in {CURRENT, "0.4.0"} else ()
+        words += ("--no-keep-awake",) if self._node.version in {CURRENT, "0.4.0", "0.5.0"} else ()
         with self._node.spawn(*words, "--", "sh", "-c", script, cwd=self._clone) as self._worker:
             yield self._worker
 
