@@ -38,7 +38,7 @@ def call(
     if is_write and "MESH_TASK_ID" in os.environ:
         from mesh.observe.prose import masked_arguments  # noqa: PLC0415 - only under `mesh work`
 
-        arguments = masked_arguments(arguments)
+        arguments = masked_arguments(arguments, app.warning)
     home = app.home.open(app.home.path)
     deadline_s = time.monotonic() + BUSY_S_MAX
     while True:

@@ -97,7 +97,7 @@ def _call_node(app: App, args: dict[str, Any]) -> dict[str, Any] | None:
     if "MESH_TASK_ID" in os.environ:
         from mesh.observe.prose import masked_arguments  # noqa: PLC0415 - only under `mesh work`
 
-        arguments = masked_arguments(arguments)
+        arguments = masked_arguments(arguments, app.warning)
     try:
         socket_path = app.home.open(app.home.path).find_socket()
         if socket_path is None:

@@ -8,6 +8,7 @@ into base64, is not recognised.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from bisect import bisect_right
@@ -25,6 +26,11 @@ COPIED: Final[set[str]] = set()
 COPIED_VARIABLE: Final = "MESH_TASK_MASK_FILE"
 #: Its name in a worktree's git directory.
 COPIED_FILE: Final = "mesh-secrets"
+#: Whether the target's files contained a variable's value when this process first looked. The
+#: answer is kept, so that a secret stays masked after a task has landed it.
+IS_TRACKED: Final[dict[str, bool]] = {}
+#: Gives a command the digests of the tracked values.
+TRACKED_VARIABLE: Final = "MESH_TASK_UNMASKED"
 #: Shorter values, such as `true`, would mask ordinary text.
 SECRET_CHARACTERS_MIN: Final = 8
 #: A stream is masked line by line. A line or key block is held back only up to this length.
@@ -32,6 +38,7 @@ _BUFFER_CHARACTERS_MAX: Final = 64 * 1024
 #: When a longer one is cut, this much stays behind, so that no secret is split.
 _OVERLAP_CHARACTERS: Final = 8 * 1024
 
+FORGE_NAME: Final = r"(?:GH|GITHUB|GITEA|FORGEJO|GITLAB)_(?:[A-Z_]{1,40}_)?(?:TOKEN|PAT)"
 _SECRET_NAME: Final = re.compile(
     r"(?:^|_)(?:AUTH|AUTHORIZATION|COOKIE|CREDENTIALS?|DSN|KEYS?|PASS|PAT|TICKET)(?:_|$)"
     r"|APIKEY|PASSPHRASE|PASSW(?:OR)?D|SECRET|TOKEN(?!S|IZER)|_PWD$",
@@ -41,6 +48,13 @@ _SECRET_NAME: Final = re.compile(
 _HARMLESS_NAME: Final = re.compile(
     r"^(?:MESH_TASK_TOKEN|GIT_CONFIG_KEY_\d+)$|_(?:DIR|FILE|METHOD|MODE|PATH|SOCK|TYPE)$",
     re.IGNORECASE,
+)
+#: The variables in which model providers and forges expect their keys. Their values are secrets
+#: for certain, whereas a name such as `S3_KEY` only suggests one.
+_CREDENTIAL_NAME: Final = re.compile(
+    r"\w+_API_KEY|ANTHROPIC_AUTH_TOKEN|CLAUDE_CODE_OAUTH_TOKEN|HF_TOKEN|MESH_(?:TICKET|TOKEN)"
+    r"|AWS_(?:SECRET_ACCESS_KEY|SESSION_TOKEN|BEARER_TOKEN_BEDROCK)"
+    rf"|{FORGE_NAME}"
 )
 #: Also as JSON has it, and as `tput sgr0` ends a colour.
 _COLOUR: Final = re.compile(r"(?:\x1b|\\u001[bB])(?:\[[0-9;:?]{0,64}[A-Za-z]|\(B)")
@@ -82,10 +96,21 @@ _FORMATS: Final = (
 
 
 class Masker:
-    """Hides secrets in text: values of secret environment variables, and known token formats."""
+    """
+    Hides secrets in text: values of secret environment variables, and known token formats.
 
-    def __init__(self, environment: Mapping[str, str]) -> None:
-        plain = {*_secret_values(environment), *_secret_values(WITHHELD), *COPIED}
+    A masker *for_data* spares the values that only a variable's name makes suspect.
+    """
+
+    def __init__(self, environment: Mapping[str, str], *, for_data: bool = False) -> None:
+        variables = {
+            name: value
+            for name, value in environment.items()
+            if not for_data or _CREDENTIAL_NAME.fullmatch(name)
+        }
+        tracked = {*tracked_digests(), *environment.get(TRACKED_VARIABLE, "").split()}
+        plain = {value for value in secret_values(variables) if _digest(value) not in tracked}
+        plain.update(secret_values(WITHHELD), COPIED)
         if listed := environment.get(COPIED_VARIABLE):
             with suppress(OSError):
                 plain.update(secret_lines(Path(listed).read_bytes().decode(errors="replace")))
@@ -169,7 +194,17 @@ def secret_lines(value: str) -> Iterator[str]:
             yield line
 
 
-def _secret_values(environment: Mapping[str, str]) -> Iterator[str]:
+def tracked_digests() -> list[str]:
+    """Return the digests of the variables' values that are public, since the target has them."""
+    return [_digest(value) for value, is_tracked in IS_TRACKED.copy().items() if is_tracked]
+
+
+def _digest(value: str) -> str:
+    return hashlib.blake2b(value.encode(errors="replace"), digest_size=8).hexdigest()
+
+
+def secret_values(environment: Mapping[str, str]) -> Iterator[str]:
+    """Yield the lines of the variables whose names suggest a secret."""
     for name, value in environment.items():
         if is_secret_name(name):
             yield from secret_lines(value)

@@ -20,7 +20,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.core.errors import MeshError, NotFound
 from mesh.core.workers import ClaimState
-from mesh.observe.masking import MaskedStream, Masker
+from mesh.observe.masking import TRACKED_VARIABLE, MaskedStream, Masker, tracked_digests
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
 from mesh.worker.attachments import Copies
@@ -392,6 +392,7 @@ class Execution:
             "MESH_TASK_PRIORITY": "" if task["priority"] is None else str(task["priority"]),
             "MESH_TASK_ATTEMPT": str(self.assignment.attempt),
             "MESH_TASK_TOKEN": task["claim"]["token"],
+            TRACKED_VARIABLE: " ".join(tracked_digests()) or None,
             **checkout.environment,
             **command.environment,
         }

@@ -2,7 +2,7 @@
 The secrets in the files that a worker copies for its commands.
 
 They come in many formats, some with comments, so they are read as text: `NAME=value`, `name: value`
-and `"name": "value"`.
+and `"name": "value"`. A key file, such as Rails' `master.key`, has only the value.
 """
 
 from __future__ import annotations
@@ -23,26 +23,43 @@ FILE_BYTES_MAX: Final = 1024 * 1024
 _NAME: Final = re.compile(r"""(?<![\w.-])([\w.-]{1,200})["']?[ \t]*[:=][ \t]*""")
 _VALUE: Final = re.compile(r""""((?:[^"\\]|\\.){0,8192})"|'([^']{0,8192})'|([^\r\n]{0,8192})""")
 _REFERENCE: Final = re.compile(r"\$\{\w+\}|\$[A-Z_]+|\{env:\w+\}")
-_FORGE_NAME: Final = r"(?:GH|GITHUB|GITEA|FORGEJO|GITLAB)_(?:[A-Z_]{1,40}_)?(?:TOKEN|PAT)"
+#: A line that assigns nothing and is no comment or section. Base64 may end with `=`.
+_WORD: Final = re.compile(r"[^\s=:#;\[<\0][^\s=:\0]*=*")
+#: A key in hex or base64. The length is a guess, above that of versions and other one-word files.
+_LONG_WORD: Final = re.compile(r"(?=.*\d)[\w+/-]{20,}=*")
 _FORGE_TOKEN: Final = re.compile(
-    rf"""((?<![A-Z]){_FORGE_NAME}["']?[ \t]*[:=][ \t]*["']?)[\w.-]{{8,}}"""
+    rf"""((?<![A-Z]){masking.FORGE_NAME}["']?[ \t]*[:=][ \t]*["']?)[\w.-]{{8,}}"""
     r"|\b(?:gh[opsur]_\w{30,}|github_pat_\w{30,}|glpat-[\w.-]{20,})"
 )
 
 
 def secrets_in(path: Path) -> set[str]:
-    """Return the values in a file that would be masked as variables of their names."""
+    """Return a file's keys, and the values that would be masked as variables of their names."""
     with suppress(OSError), path.open("rb") as file:
         data = file.read(FILE_BYTES_MAX)
         is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         text = data.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
-        return {line for value in _values(text) for line in masking.secret_lines(value)}
+        values = [*_values(text), *_bare_keys(path, text)]
+        return {line for value in values for line in masking.secret_lines(value)}
     return set()
+
+
+def _is_secret_name(name: str) -> bool:
+    return masking.is_secret_name(re.sub(r"[.-]", "_", name))
+
+
+def _bare_keys(path: Path, text: str) -> list[str]:
+    """Return the secrets that have no name in the file."""
+    lines = [line.strip() for line in text.strip().splitlines()]
+    is_key_file = _is_secret_name(path.name) or path.parent.name.lstrip(".") == "secrets"
+    if len(lines) == 1 and "\0" not in text and not any(_values(text)):
+        return lines if is_key_file or _LONG_WORD.fullmatch(lines[0]) else []
+    return [line for line in lines if _WORD.fullmatch(line)] if is_key_file else []
 
 
 def _values(text: str) -> Iterator[str]:
     for name in _NAME.finditer(text):
-        is_secret = masking.is_secret_name(re.sub(r"[.-]", "_", name[1]))
+        is_secret = _is_secret_name(name[1])
         if not is_secret or (found := _VALUE.match(text, name.end())) is None:
             continue
         value = found[1] or found[2] or re.split(r"\s#", found[3] or "")[0]
@@ -56,7 +73,7 @@ def without_forge_tokens(data: bytes) -> bytes:
     """Return an agent's settings with each forge token made empty, by its name, form or value."""
     text = _FORGE_TOKEN.sub(r"\1", os.fsdecode(data))
     for name, value in {**os.environ, **masking.WITHHELD}.items():
-        is_forges = re.fullmatch(rf"{_FORGE_NAME}|FORGE_TOKEN_\d+", name)
+        is_forges = re.fullmatch(rf"{masking.FORGE_NAME}|FORGE_TOKEN_\d+", name)
         if is_forges and len(value) >= masking.SECRET_CHARACTERS_MIN:
             text = text.replace(value, "")
     return os.fsencode(text)

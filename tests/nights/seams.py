@@ -107,6 +107,7 @@ class Seams:
             (fcntl, "flock", self.flock),
             *((sys, name, Console(self.night)) for name in ("stdout", "stderr")),
             (masking, "WITHHELD", {}),
+            (masking, "IS_TRACKED", {}),
             # The node's socket, git and the forge.
             (Home, "find_socket", lambda home: home.path),
             (client, "_call_jsonl", self.call),

@@ -53,7 +53,7 @@ class Request:
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
         if "MESH_TASK_ID" in os.environ:
-            arguments = masked_arguments(arguments)
+            arguments = masked_arguments(arguments, log_warning)
         self._line = json.dumps({"op": operation, "arguments": arguments, "tell": True})
         self._stream: SocketStream
         self._buffer = b""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from mesh.core.sessions import MCP_VARIABLES
-from mesh.observe.masking import COPIED_VARIABLE, is_secret_name
+from mesh.observe.masking import COPIED_VARIABLE, TRACKED_VARIABLE, is_secret_name
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
 from mesh.worker.agents.requests import Request
@@ -36,7 +36,7 @@ def _argv(launch: Launch) -> list[str]:
         "command": launch.mcp_server[0],
         "args": launch.mcp_server[1:],
         # With what it needs to mask the text that it is given.
-        "env_vars": [*MCP_VARIABLES, "MESH_TASK_ID", COPIED_VARIABLE, *secrets],
+        "env_vars": [*MCP_VARIABLES, "MESH_TASK_ID", COPIED_VARIABLE, TRACKED_VARIABLE, *secrets],
         "default_tools_approval_mode": "approve",
     }
     table = ", ".join(f"{key}={json.dumps(v, ensure_ascii=False)}" for key, v in server.items())

@@ -114,15 +114,30 @@ def learn_secrets(repository: Repository, names: Iterable[str]) -> list[str]:
     paths = (repository.top / name for name in names if not name.endswith(".md"))
     values = sorted({value for path in paths for value in secrets_in(path)})
     if not masking.COPIED.issuperset(values):
-        via = ["origin", *repository.setting("mesh.via")][-1]
-        places = (f"refs/remotes/{via}", "refs/heads")
-        tips = (f"{at}/{name}" for name in repository.setting("mesh.target")[-1:] for at in places)
-        tip = next(filter(None, map(repository.resolve, tips)), "HEAD")
-        search = ("grep", "--no-color", "-FIho", "-f", "-", tip, "--")
-        public = repository.git.run(*search, stdin="\n".join(values)).output
-        values = [value for value in values if value not in public]
+        tracked = _tracked(repository, values)
+        values = [value for value in values if value in masking.COPIED or value not in tracked]
         masking.COPIED.update(values)
     return values
+
+
+def spare_tracked_values(repository: Repository, entries: Iterable[str]) -> None:
+    """Stop masking the variables' values that the target has. *entries* are a run's NAME=VALUE."""
+    variables = {name: value for name, _, value in (entry.partition("=") for entry in entries)}
+    values = {*masking.secret_values(os.environ), *masking.secret_values(variables)}
+    if new := sorted(value for value in values if value not in masking.IS_TRACKED):
+        tracked = _tracked(repository, new)
+        masking.IS_TRACKED.update({value: value in tracked for value in new})
+
+
+def _tracked(repository: Repository, values: list[str]) -> set[str]:
+    """Return the *values* that the target's files contain. Cost: one search of that tree."""
+    via = ["origin", *repository.setting("mesh.via")][-1]
+    places = (f"refs/remotes/{via}", "refs/heads")
+    tips = (f"{at}/{name}" for name in repository.setting("mesh.target")[-1:] for at in places)
+    tip = next(filter(None, map(repository.resolve, tips)), "HEAD")
+    search = ("grep", "--no-color", "-FIho", "-f", "-", tip, "--")
+    found = repository.git.run(*search, stdin="\n".join(values)).output
+    return {value for value in values if value in found}
 
 
 def copy_for_hooks(worktree: Worktree, hooks: Path) -> None:

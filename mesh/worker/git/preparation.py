@@ -41,6 +41,7 @@ def prepare(
         return ShellResult("git submodule update", 1, error.message)
     names = copies.listed(worktree.repository)
     local_files.list_secrets(worktree, names)
+    local_files.spare_tracked_values(worktree.repository, shell.services.variables)
     # A task has them already, hidden from git.
     copies.copy_into(worktree, [] if use is Use.TASK else names)
     if not setup:
