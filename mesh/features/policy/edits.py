@@ -97,6 +97,9 @@ def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:
         return [SetRegister(fields["title"].node, NS_PLAIN, files.FROM_AGENT, True)]
     if not _is_open_task(context, task) or not speaks_for_person(context, task):
         return []
+    # A token's file, such as a log from CI, is no instruction. The web UI's is a person's.
+    if context.token is not None and _is_program(context):
+        return []
     # `mesh attach` names no session, so any holder but a worker may be the caller.
     if claim := replica.store.task_state(task).holder:
         agent = agent_of(replica, replica.author_of(claim.at), claim.session)

@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 import trio
 
+from mesh.features.tasks.instructions import corrections_of
 from mesh.worknode.files import FILE_BYTES_MAX
+from mesh.worknode.text import id_bytes
 from tests.mesh.api.http.test_listener import Site, open_site
 from tests.mesh.features.members import until
 
@@ -101,3 +103,11 @@ async def test_a_bad_or_broken_upload_leaves_nothing(tmp_path: Path) -> None:
             await until(lambda: bool(list(partial.glob("*"))))
         await until(lambda: not list(partial.glob("*")))
         assert await site.do("file_list", node="/") == []
+
+
+async def test_a_tokens_file_is_no_correction(tmp_path: Path) -> None:
+    async with open_site(tmp_path) as site:
+        task = (await site.do("create", title="Build"))["id"]
+        await upload(site, f"node={task}&name=ci.txt", b"all green")
+        await site.do("file_upload", node=task, name="spec.md", content="YQ==")
+        assert [it.text for it in corrections_of(site.node.replica, id_bytes(task))] == ["spec.md"]
