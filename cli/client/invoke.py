@@ -115,7 +115,8 @@ def execute(
     if operation.acts or args.get("mine") or _names_caller(args):
         _identify(app, operation, args)
     if "under" not in args and (project := _default_place(operation.name, args)):
-        args["under"] = project
+        # A trigger's `under` would also narrow what it watches.
+        args["project" if operation.name == "trigger_add" else "under"] = project
     if isinstance(args.get("node"), list):
         _resolve_titles(app, operation, args["node"])
     has_more = args.get("claim") or args.get("explain")
@@ -188,6 +189,11 @@ def _call(app: App, operation: Operation, args: dict[str, Any]) -> Any:
         try:
             return _call_once(app, operation, args)
         except MeshError as error:
+            is_for_project = operation.name == "trigger_add" and "project" in args
+            if is_for_project and error.code == UsageError.code:
+                # A running node of 0.5.0 or older does not take that argument.
+                args["under"] = args.pop("project")
+                continue
             if error.code != NotFound.code:
                 raise
             if (explained := explain_stale_link(error)) is not error:

@@ -1251,6 +1251,7 @@ TriggerAddArgs = TypedDict(
         "where": str | None,
         "for": str | None,
         "under": str | None,
+        "project": str | None,
         "zone": str | None,
         "name": str | None,
         "template": str | None,

@@ -27,7 +27,7 @@ from capability.ids import (
 from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from crdt.classes import frozen
-from mesh.core.writes import AddToSet, Create, SetRegister, Write
+from mesh.core.writes import AddToSet, Create, Move, SetRegister, Write
 from mesh.triggers.control import Program
 from mesh.triggers.cron import zone_of
 from mesh.triggers.trigger import Trigger
@@ -35,11 +35,11 @@ from mesh.worknode.compose import create_writes
 from mesh.worknode.folders import folder_named
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.names import short_id, title_of
+from mesh.worknode.names import ancestors_of, is_archived, short_id, title_of
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.reading import Readable, read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, id_text, node_value
+from mesh.worknode.text import Json, id_text, node_of, node_value
 
 _KEY: Final = b"worknode-mesh firing"
 #: The origin key of the folder of processes below the root.
@@ -52,6 +52,8 @@ ASSIGNEES: Final = "assignees"
 ESCALATES: Final = "_escalates"
 #: The prefix of a person's address, followed by the name used for assignments.
 PERSON: Final = "@"
+#: The set of projects in whose clones a trigger was added.
+PROJECTS: Final = "_projects"
 _TITLE_CHARACTERS: Final = 120
 _GENERATION: Final = "_generation"
 
@@ -143,7 +145,30 @@ def _create(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, J
         key=key_of(trigger, cause, "create"),
     )
     writes = [*composed.writes, *_origin_writes(replica, trigger, cause, composed.node)]
+    # An id depends on the first parent. Older nodes know no projects, so a task that was created
+    # in its project would get a twin from them.
+    if (project := _project_for(replica, trigger, cause)) is not None:
+        writes.append(Move(composed.node, project))
     return Effect(composed.node, trigger.place, _backdate(trigger, writes))
+
+
+def projects_of(replica: Readable, trigger: WorknodeId) -> list[WorknodeId]:
+    values = read_fields(replica, trigger).members(NS_PLAIN, PROJECTS, SET)
+    return [project for project in map(node_of, values) if project is not None]
+
+
+def _project_for(replica: Readable, trigger: Trigger, cause: Cause) -> WorknodeId | None:
+    """Return the project that gets a firing's task, since its workers take no task outside it."""
+    store = replica.store
+    projects = [
+        project
+        for project in projects_of(replica, trigger.node)
+        if trigger.place in ancestors_of(store, project) and not is_archived(store, project)
+    ]
+    if cause.about is None:
+        return projects[0] if projects else None
+    lineage = (cause.about, *ancestors_of(store, cause.about))
+    return next((item for item in lineage if item in projects), None)
 
 
 def _notify(replica: Readable, trigger: Trigger, cause: Cause, spec: dict[str, Json]) -> Effect:

@@ -11,8 +11,10 @@ from typing import Final, TypedDict
 
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.ops import NS_PLAIN, NS_WORK
+from capability.permissions import CREATE, WRITE
 from mesh.core.errors import BackPressure, Precondition, UsageError
-from mesh.core.writes import SetRegister
+from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.features.agents.authority import permission_filter
 from mesh.features.automation.ownership import why_suspended
 from mesh.features.automation.presets import expand_template, in_current_wording
 from mesh.features.memory.messages import address_of
@@ -31,7 +33,7 @@ from mesh.operations.context import Context
 from mesh.operations.local_time import zone_name
 from mesh.triggers.conditions import with_failures
 from mesh.triggers.cron import check_schedule, next_firing, zone_of
-from mesh.triggers.effects import ASSIGNEES, Cause, effects
+from mesh.triggers.effects import ASSIGNEES, PROJECTS, Cause, effects, projects_of
 from mesh.triggers.escalations import path_of
 from mesh.triggers.trigger import KIND, Trigger, read_trigger
 from mesh.triggers.triggers import TRIGGERS_MAX
@@ -40,7 +42,7 @@ from mesh.worknode.names import WorknodeRef, is_archived, reference, short_id
 from mesh.worknode.predicate import Predicate
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
-from mesh.worknode.text import Json, id_text, iso, parse_duration
+from mesh.worknode.text import Json, id_text, iso, node_value, parse_duration
 from mesh.worknode.unfinished import find_below
 from mesh.worknode.view import Views, kind_of, walk
 
@@ -106,11 +108,19 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
     fields = {**_firing_fields(context, args), "zone": args["zone"] or zone_name()}
     fields |= {"action": await _action(context, args), "program": _program(context, args)}
     zone_of(fields["zone"])
-    parent = context.subtree(args["under"])
+    has_project = args["project"] is not None and args["under"] is None
+    project = context.subtree(args["project"]) if has_project else None
+    parent = _place(context, args, project)
     title, existing = args["name"] or _name(args), all_triggers(context)
-    for node in existing:
-        if _is_identical(context, node, parent, {**fields, "title": " ".join(title.split())}):
-            return {**_view(context, node), "existed": True}
+    settings = {**fields, "title": " ".join(title.split())}
+    # In a set-up clone, 0.5.0 put every trigger into the project, and earlier releases none.
+    for place in (parent,) if project is None else (project, context.subtree(None)):
+        for node in existing:
+            if _is_identical(context, node, place, settings):
+                serves_projects = place == parent and projects_of(replica, node)
+                if serves_projects and (writes := _project_writes(context, node, project)):
+                    await context.submit(writes)
+                return {**_view(context, node), "existed": True}
     if len(existing) >= TRIGGERS_MAX:
         raise BackPressure(
             f"the limit of {TRIGGERS_MAX} triggers is reached",
@@ -126,8 +136,28 @@ async def _add(context: Context, args: TriggerAddArgs) -> AddedTrigger:
         nonce=os.urandom(NONCE_BYTES),
     )
     _dry_run(context, composed.node, parent, fields)
-    await context.submit(composed.writes)
+    links = _project_writes(context, composed.node, project) if parent != project else []
+    await context.submit([*composed.writes, *links])
     return {**_view(context, composed.node), "existed": False}
+
+
+def _place(context: Context, args: TriggerAddArgs, project: WorknodeId | None) -> WorknodeId:
+    """Return a new trigger's parent, which is the subtree that it watches."""
+    watched = context.subtree(args["under"])
+    if project is None:
+        return watched
+    watches_nothing = args["type"] == "cron"
+    if watches_nothing or not permission_filter(context, CREATE | WRITE)(watched):
+        return project
+    return watched
+
+
+def _project_writes(
+    context: Context, trigger: WorknodeId, project: WorknodeId | None
+) -> list[Write]:
+    if project is None or project in projects_of(context.node.replica, trigger):
+        return []
+    return [AddToSet(trigger, NS_PLAIN, PROJECTS, node_value(project))]
 
 
 def _is_identical(

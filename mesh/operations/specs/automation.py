@@ -108,6 +108,15 @@ _ADD: Final = Operation(
             help="The subtree that the trigger watches and creates tasks in.",
         ),
         Argument(
+            "project",
+            value="ITEM",
+            is_cli_argument=False,
+            help=(
+                "Without `under`: the project that gets the tasks about its own items, and "
+                "those about no item."
+            ),
+        ),
+        Argument(
             "zone",
             value="ZONE",
             bytes_max=64,

@@ -20,7 +20,7 @@ from mesh.node import node as nodes
 from mesh.node.clock import system_now
 from mesh.triggers import triggers
 from mesh.worknode.text import from_json, id_bytes
-from tests.mesh.features.members import until
+from tests.mesh.features.members import mesh_of, until
 from tests.mesh.features.tasks.test_lifecycle import SingleNode, single_node
 
 HOUR_S = 3_600
@@ -347,3 +347,42 @@ async def test_internal_error_does_not_stop_the_node(
             await until(lambda: len(calls) > 2)
             nursery.cancel_scope.cancel()
         assert mesh.context.node.home.log_path.read_text().count("a mistake") == 1
+
+
+ON_BROKEN = {"type": "event", "when": "labels = broken", "create": "Fix {title}"}
+
+
+async def test_trigger_of_a_clone_watches_the_mesh_and_gives_each_project_its_tasks(
+    tmp_path, clock
+):
+    async with single_node(tmp_path) as mesh:
+        places = {name: await mesh.new(name, kind="project") for name in ("shop", "blog", "ops")}
+        for name in ("shop", "blog", "shop"):
+            await mesh.do("trigger_add", **ON_BROKEN, project=places[name])
+        assert len(await mesh.do("trigger_list")) == 1
+        await run_until_idle(runner := Runner(mesh.context.node))
+        clock.ahead_s = 1
+        for name, project in places.items():
+            await mesh.new(name, under=project, set=[["labels", "broken"]])
+        clock.ahead_s = 60
+        await run_until_idle(runner)
+        await run_until_idle(runner)
+        paths = [it["path"] for it in await mesh.do("list", kind="task") if "Fix" in it["title"]]
+        assert sorted(paths) == ["/acme/Fix ops", "/acme/blog/Fix blog", "/acme/shop/Fix shop"]
+
+
+@pytest.mark.parametrize("rule", [ON_BROKEN, {"type": "cron", "when": "@daily", "create": "Look"}])
+@pytest.mark.parametrize("stored_under", ["/", "/shop"])
+async def test_a_stored_trigger_keeps_its_scope_and_is_not_doubled(tmp_path, rule, stored_under):
+    async with single_node(tmp_path) as mesh:
+        project = await mesh.new("shop", kind="project")
+        stored = await mesh.do("trigger_add", **rule, under=stored_under)
+        assert await mesh.do("trigger_add", **rule, project=project) == stored | {"existed": True}
+
+
+async def test_member_of_one_project_adds_a_trigger_for_that_project(tmp_path):
+    async with mesh_of(tmp_path) as mesh:
+        project = await mesh.anna.new("shop", kind="project")
+        ben = await mesh.join("ben", under=project)
+        added = await ben.do("trigger_add", **ON_BROKEN, project=project)
+        assert added["path"].startswith("/acme/shop/")
