@@ -11,18 +11,19 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from mesh.api.embedded import Node, open_node
-    from mesh.api.own_node import join
+    from mesh.api.own_node import init, join
     from mesh.api.sdk.connection import connect
     from mesh.api.sdk.session import Session
     from mesh.api.sdk.work import Snooze
 
-__all__ = ["Node", "Session", "Snooze", "connect", "join", "open_node"]
+__all__ = ["Node", "Session", "Snooze", "connect", "init", "join", "open_node"]
 
 _MODULES: Final = {
     "Node": "mesh.api.embedded",
     "Session": "mesh.api.sdk.session",
     "Snooze": "mesh.api.sdk.work",
     "connect": "mesh.api.sdk.connection",
+    "init": "mesh.api.own_node",
     "join": "mesh.api.own_node",
     "open_node": "mesh.api.embedded",
 }

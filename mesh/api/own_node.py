@@ -1,10 +1,10 @@
-"""`join`: a session on the program's own node, for plain, asyncio and trio code."""
+"""`init` and `join`: a session on the program's own node, for plain, asyncio and trio code."""
 
 from __future__ import annotations
 
 import os
 import platform
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from pathlib import Path
@@ -12,6 +12,7 @@ from typing import Any, Final
 
 import anyio
 import trio
+from attrs import evolve
 
 from crdt.classes import field, frozen
 from mesh.api import joining
@@ -27,7 +28,7 @@ from mesh.features.cluster.handover import hand_over
 from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CONTACT_S_MAX, catch_up
 from mesh.node.node import LISTEN, open_node
-from mesh.node.setup import OtherTicket, mesh_in, prepare_join
+from mesh.node.setup import OtherTicket, init_mesh, mesh_in, prepare_join
 from mesh.node.ticket_exchange import ticket_for
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
@@ -39,7 +40,7 @@ _GITIGNORE: Final = ".gitignore"
 
 @frozen
 class _Plan:
-    """The arguments of `join` that concern the node."""
+    """The arguments of `init` or `join` that concern the node."""
 
     tickets: str = field(repr=False)
     home: Path
@@ -51,6 +52,12 @@ class _Plan:
     mdns: bool
     beat_s: float
     timeout_s: float
+    #: Given by `init`: a home without a mesh founds one, and this receives its recovery code.
+    on_founded: Callable[[str], None] | None = None
+
+    def __attrs_post_init__(self) -> None:
+        for address in (*self.listen, *self.peers, *(self.advertise or ())):
+            _check_address(address)
 
 
 class Membership:
@@ -83,6 +90,22 @@ class Membership:
 
     async def __aexit__(self, *_: object) -> None:
         await self._async_stack.aclose()
+
+
+class Founding(Membership):
+    """
+    The context manager that `init` returns.
+
+    Attributes:
+        recovery_code: Set if entering the block has founded the mesh. It is stored nowhere.
+    """
+
+    def __init__(self, plan: _Plan, session: str) -> None:
+        super().__init__(evolve(plan, on_founded=self._keep), session)
+        self.recovery_code: str | None = None
+
+    def _keep(self, recovery_code: str) -> None:
+        self.recovery_code = recovery_code
 
 
 def _stop(thread: NodeThread) -> None:
@@ -156,15 +179,49 @@ def join(
             f"the ticket is a {type(ticket).__name__}, not text",
             hint="pass the output of `mesh invite`; for a file, its read_text()",
         )
-    for address in (*listen, *peers, *(advertise or ())):
-        _check_address(address)
-    path = default_home() if home is None else Path(home).expanduser()
     plan = _Plan(
-        (ticket or "").lstrip("\ufeff").strip(), path.absolute(),
-        name or platform.node().partition(".")[0] or "node",
+        (ticket or "").lstrip("\ufeff").strip(), _home_path(home), name or _host_name(),
         region, listen, peers, advertise, mdns, beat_s, timeout_s,
     )  # fmt: skip
     return Membership(plan, session)
+
+
+def init(
+    *,
+    home: Path | str | None = None,
+    session: str = "",
+    name: str = "",
+    region: str = "",
+    listen: Sequence[Address] = LISTEN,
+    peers: Sequence[Address] = (),
+    advertise: Sequence[Address] | None = None,
+    mdns: bool = True,
+    beat_s: float = BEAT_MS / 1000,
+    timeout_s: float = 30.0,
+) -> Founding:
+    """
+    Run a node as `join` does, but found a mesh if the home has none.
+
+    The arguments are those of `join`; *name* also names a new mesh.
+
+    Raises:
+        UsageError: An argument is invalid.
+        Denied: This node has been revoked.
+        Conflict: The home is in use.
+    """
+    plan = _Plan(
+        "", _home_path(home), name or _host_name(),
+        region, listen, peers, advertise, mdns, beat_s, timeout_s,
+    )  # fmt: skip
+    return Founding(plan, session)
+
+
+def _home_path(home: Path | str | None) -> Path:
+    return (default_home() if home is None else Path(home).expanduser()).absolute()
+
+
+def _host_name() -> str:
+    return platform.node().partition(".")[0] or "node"
 
 
 def _check_address(address: object) -> None:
@@ -205,7 +262,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
             mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
         )  # fmt: skip
         async with with_services(opening, serve=True, housekeeping=True) as node:
-            await _sync(node, plan.timeout_s, is_new=is_new)
+            await _sync(node, plan.timeout_s, is_new=is_new and bool(ticket))
             is_new = False
             yield node
     except (Denied, Precondition):
@@ -226,10 +283,12 @@ async def _prepare(plan: _Plan, ticket: str) -> None:
         with suppress(OtherTicket):
             prepare_join(plan.home, ticket, plan.name, wall_ms())
     elif mesh_in(plan.home) is None:
-        raise Precondition(
-            f"{plan.home} belongs to no mesh, and no ticket was given",
-            hint="pass the output of `mesh invite`",
-        )
+        if plan.on_founded is None:
+            raise Precondition(
+                f"{plan.home} belongs to no mesh, and no ticket was given",
+                hint="pass the output of `mesh invite`, or found a mesh with mesh.init",
+            )
+        plan.on_founded(init_mesh(plan.home, plan.name, wall_ms()).recovery_code)
 
 
 async def _sync(node: Node, timeout_s: float, *, is_new: bool) -> None:

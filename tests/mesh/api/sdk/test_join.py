@@ -180,3 +180,14 @@ async def test_a_program_that_blocks_its_node_is_warned(tmp_path, caplog):
     async with mesh.open_node(tmp_path / "a", listen=(), mdns=False, beat_s=1):
         time.sleep(2.5)  # noqa: ASYNC251
     assert [record.levelname for record in caplog.records] == ["WARNING"]
+
+
+def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path):
+    init = partial(mesh.init, home=tmp_path / "hub", listen=LOOPBACK, mdns=False)
+    with (first := init()) as hub:
+        task = hub.create("job")
+    with (second := init()) as hub, join(invite(hub, reusable=True)) as agent:
+        assert agent.show(task).title == "job"
+    assert first.recovery_code
+    assert second.recovery_code is None
+    assert (tmp_path / "hub" / ".gitignore").read_text() == "*\n"
