@@ -151,6 +151,7 @@ class BlockingEvents:
         return self._mesh.call(self._events.__anext__)
 
     def __enter__(self) -> Self:
+        self._mesh.call(self._events.__aenter__)
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -249,6 +249,26 @@ def _absolute(path: str | Path) -> str:
 class BlockingAliases(BlockingVerbs):
     """Convenience SDK methods under the names that other task libraries use."""
 
+    def invite(
+        self,
+        *,
+        reusable: bool = False,
+        ephemeral: bool = False,
+        role: str | None = None,
+        under: Named | None = None,
+        ttl: str | None = None,
+    ) -> str:
+        """Return a ticket for `mesh.join`. The arguments are the options of `mesh invite`."""
+        result = self.ask(
+            "invite",
+            reusable=reusable or None,
+            ephemeral=ephemeral or None,
+            role=role,
+            under=name_of(under),
+            ttl=ttl,
+        )
+        return str(result["ticket"])
+
     def create_agent(
         self,
         name: str,

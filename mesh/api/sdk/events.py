@@ -20,16 +20,22 @@ class Stream(Protocol):
     async def aclose(self) -> None: ...
 
 
+class LazyStream(Stream, Protocol):
+    """A stream that subscribes when it is opened, or else at its first read."""
+
+    async def open(self) -> Stream: ...
+
+
 class Events:
     """
     An endless asynchronous iterator over changes to tasks and other items, as `Event`.
 
-    With `async with`, the stream closes when the block ends; otherwise some time after the iterator
-    is garbage collected.
+    With `async with`, the stream has every event from the start of the block, and closes at its
+    end. Otherwise it starts at the first read, and closes some time after it is garbage collected.
     """
 
     def __init__(
-        self, stream: Stream, checkpoint: Checkpoint, abandon: Callable[[Stream], None]
+        self, stream: LazyStream, checkpoint: Checkpoint, abandon: Callable[[Stream], None]
     ) -> None:
         self._stream = stream
         self._checkpoint = checkpoint
@@ -50,6 +56,7 @@ class Events:
         return event
 
     async def __aenter__(self) -> Self:
+        await self._stream.open()
         return self
 
     async def __aexit__(self, *_: object) -> None:

@@ -202,7 +202,7 @@ class Agent(Session):
 
 @define(eq=False)
 class _LazyStream:
-    """An event stream that starts when its first event is requested."""
+    """An event stream that subscribes when it is opened, or else at its first read."""
 
     session: Session
     under: str | None
@@ -211,12 +211,15 @@ class _LazyStream:
     _stream: Stream | None = None
 
     async def next(self) -> dict[str, Any]:
+        return await (await self.open()).next()
+
+    async def open(self) -> Stream:
         if self._stream is None:
             await self.session.state.close_abandoned()
             args = {"node": self.under, "types": self.types, "cursor": self.checkpoint.cursor}
             self._stream = await self.session.follow(self.session.caller.arguments("watch", args))
             self.session.state.streams.add(self)
-        return await self._stream.next()
+        return self._stream
 
     async def aclose(self) -> None:
         self.session.state.streams.discard(self)

@@ -186,7 +186,7 @@ def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path):
     init = partial(mesh.init, home=tmp_path / "hub", listen=LOOPBACK, mdns=False)
     with (first := init()) as hub:
         task = hub.create("job")
-    with (second := init()) as hub, join(invite(hub, reusable=True)) as agent:
+    with (second := init()) as hub, join(hub.invite(reusable=True)) as agent:
         assert agent.show(task).title == "job"
     assert first.recovery_code
     assert second.recovery_code is None
