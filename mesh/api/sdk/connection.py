@@ -138,7 +138,13 @@ class SocketSession(ConnectedSession):
                 await retry.wait()
 
     async def follow(self, arguments: dict[str, Any]) -> SocketEvents:
-        return SocketEvents(self, {**arguments, "marks": True})
+        events = SocketEvents(self, {**arguments, "marks": True})
+        try:
+            await events.next_or_mark()
+        except BaseException:
+            await events.aclose()
+            raise
+        return events
 
     def request(self, operation: str, arguments: dict[str, Any]) -> Request:
         """Prepare an API request, which will open a new connection to the node's Unix socket."""
@@ -185,6 +191,12 @@ class SocketEvents:
     _request: Request | None = None
 
     async def next(self) -> dict[str, Any]:
+        while (event := await self.next_or_mark())["type"] == "mark":
+            continue
+        return event
+
+    async def next_or_mark(self) -> dict[str, Any]:
+        """Read one item. The first is a mark, which shows that the subscription has begun."""
         retry = RetryTimer()
         while True:
             try:
@@ -194,9 +206,7 @@ class SocketEvents:
                 await retry.wait()
                 continue
             self._arguments["cursor"] = event["cursor"]
-            if event["type"] != "mark":
-                return event
-            retry = RetryTimer()
+            return event
 
     async def _read(self) -> dict[str, Any]:
         if self._request is None:
