@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import trio
+from attrs import evolve
 
 from capability.errors import CapabilityError
 from crdt.classes import frozen
@@ -76,7 +77,8 @@ class Node(plain.Node, Session):
             self._has_reaped = True
             await self.settled()
             await release_dead_claims(self)
-        context = self._context()
+        # A long poll waits only for a caller whose departure cancels it.
+        context = evolve(self._context(), has_listener=spec.is_long_poll)
         try:
             result = await perform(context, spec, arguments)
         except CapabilityError as error:

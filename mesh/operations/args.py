@@ -235,6 +235,7 @@ class CreateArgs(TypedDict):
     set: tuple[tuple[str, Any], ...]
     after: tuple[str, ...]
     key: str | None
+    input: str | None
     acceptance: tuple[str, ...]
     attach: tuple[str, ...]
     follow_up: bool
@@ -294,6 +295,7 @@ class DiffArgs(TypedDict):
 class DoneArgs(TypedDict):
     node: str
     result: str | None
+    result_type: Literal["json", "text"] | None
     subtasks: str | None
     met: str | None
     claim_next: bool
@@ -380,6 +382,7 @@ class ExportArgs(TypedDict):
 class FailArgs(TypedDict):
     node: str
     reason: str | None
+    final: bool
 
 
 class FileDeleteArgs(TypedDict):
@@ -841,6 +844,33 @@ class LogsArgs(TypedDict):
     attempt: int | None
     transcript: bool
     after: int | None
+
+
+class LoopReportArgs(TypedDict):
+    runs: tuple[tuple[str, Any], ...]
+
+
+class LoopStraysArgs(TypedDict):
+    under: str | None
+    skills: str | None
+    request: str | None
+
+
+class LoopTakeArgs(TypedDict):
+    under: str | None
+    skills: str | None
+    count: int
+    until_empty: bool
+    request: str | None
+    seconds: float
+    owner: str | None
+
+
+class LoopWatchArgs(TypedDict):
+    runs: tuple[tuple[str, Any], ...]
+    claims: tuple[tuple[str, Any], ...]
+    seconds: float
+    owner: str | None
 
 
 class McpArgs(TypedDict):
@@ -1337,6 +1367,20 @@ class UsageRecordArgs(TypedDict):
     partial: bool
     priced_tokens: int | None
     attempt: int | None
+
+
+class ValuesCreateArgs(TypedDict):
+    tasks: tuple[tuple[str, Any], ...]
+
+
+class ValuesInputArgs(TypedDict):
+    node: str
+
+
+class ValuesResultsArgs(TypedDict):
+    nodes: tuple[str, ...]
+    watch: str | None
+    seconds: float
 
 
 class ViewListArgs(TypedDict):

@@ -7,6 +7,7 @@ from typing import Final, Literal, TypedDict
 
 from capability.ids import NodeKey, WorknodeId, session_id
 from capability.ops import OP_RESULT
+from capability.values import Value
 from crdt.classes import frozen
 from crdt.hlc import milliseconds
 from mesh.features.agents.authority import is_restricted_to_fields
@@ -17,6 +18,7 @@ from mesh.swarm import offers
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.duplicates import distinct_alternates
 from mesh.worknode.gates import check_id
+from mesh.worknode.inputs import has_input
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of, is_plain
 from mesh.worknode.lifecycle.writer import HistoryWriter
@@ -63,7 +65,11 @@ class ResultView(TypedDict):
     document: str | None
 
 
-class WorkView(WorknodeSummary):
+class _InputFlag(TypedDict, total=False):
+    has_input: bool
+
+
+class WorkView(WorknodeSummary, _InputFlag):
     """A task with its claim, its accepted result, and results from agents that also finished it."""
 
     claim: ClaimView | None
@@ -207,10 +213,7 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
 
     def result_view(result: Step) -> ResultView:
         claim = claim_for_result(replica, task_id, result)
-        value = result.value[1] if isinstance(result.value, tuple) else None
-        delivery = current_delivery(replica, task_id) if result is state.result else None
-        if delivery and (history := history_of(replica.store, task_id)).has_race:
-            value = history.result_of(delivery)
+        value = stored_result(replica, task_id, result)
         document = node_of(value)
         return {
             "by": holder_name(context, claim),
@@ -220,12 +223,23 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
             "document": None if document is None else id_text(document),
         }
 
+    flag: _InputFlag = {"has_input": True} if has_input(replica, task_id) else {}
     return {
         **context.response(task_id),
+        **flag,
         "claim": claim_view(context, task_id, Caller.of(context)),
         "result": result_view(state.result) if state.result is not None else None,
         "alternates": [result_view(result) for result in alternates],
     }
+
+
+def stored_result(replica: Replica, task_id: WorknodeId, result: Step) -> Value:
+    """Return a result's text, or the reference to its document."""
+    is_accepted = result is replica.store.task_state(task_id).result
+    delivery = current_delivery(replica, task_id) if is_accepted else None
+    if delivery and (history := history_of(replica.store, task_id)).has_race:
+        return history.result_of(delivery)
+    return result.value[1] if isinstance(result.value, tuple) else None
 
 
 def task_ref(task: WorknodeSummary) -> TaskRef:

@@ -32,6 +32,8 @@ from mesh.worknode.text import Json, from_json, id_text, to_json
 _SESSION: Final = "session"
 _PROCESS: Final = "process"
 _REGION: Final = "region"
+#: Marks an agent that takes its tasks with the SDK's `work()` or `serve`, and so is a worker.
+_LOOP: Final = "_loop"
 #: The prefix of the counters of tasks that an agent has completed for other regions.
 _CROSS_REGION_PREFIX: Final = "helped "
 _CREDIT_PREFIX: Final = "_credited "
@@ -87,6 +89,18 @@ def agent_writes(
         SetRegister(agent, NS_SELF, _SESSION, session),
         *updates,
     ]
+
+
+def loop_writes(replica: Replica, session: str) -> list[Write]:
+    """Return the write that marks a local agent as one with a work loop, if it has a record."""
+    key = session_id(session)
+    agent = agent_of(replica, replica.author, key)
+    is_due = replica.store.exists(agent) and not has_loop(replica, replica.author, key)
+    return [SetRegister(agent, NS_SELF, _LOOP, True)] if is_due else []
+
+
+def has_loop(replica: Readable, author: NodeKey, session: bytes) -> bool:
+    return read_fields(replica, agent_of(replica, author, session)).register(NS_SELF, _LOOP) is True
 
 
 def profile_writes(replica: Replica, name: str, value: Json, *, node_name: str) -> list[Write]:

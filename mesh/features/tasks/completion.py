@@ -31,7 +31,7 @@ from mesh.features.tasks.claims import (
     submit_claim,
 )
 from mesh.features.tasks.eligibility import TaskFilter
-from mesh.features.tasks.results import store_result
+from mesh.features.tasks.results import mark_result, store_result
 from mesh.features.tasks.review import (
     accept_delivery,
     deliver,
@@ -48,6 +48,7 @@ from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, reopened_hlc
 from mesh.worknode.gates import checked_task, lineage
+from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -100,6 +101,7 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
             return {**work_view(context, task_id), **follow_up}
         _reject_unseen_change(context, task_id)
         steering.require_up_to_date(context, task_id)
+        await mark_result(context, task_id, args["result"], args["result_type"])
         if waiting := await _waiting_writes(context, task_id, args["result"]):
             await context.submit(waiting)
         elif not needs_delivery(context, task_id):
@@ -319,6 +321,8 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
             hint=f"run `mesh claim {short}` first, then `mesh fail`",
         )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
+    if args["final"]:
+        writes.append(status_write(task_id, FAILED))
     await submit_as_agent(context, task_id, writes)
     # A stalled goal goes to its planner at once, before the worker finds no work and stops.
     await reconciler.settle(context.node, lineage(replica.store, task_id)[1])

@@ -16,7 +16,7 @@ from capability.ids import WorknodeId
 from capability.permissions import WRITE
 from crdt.classes import define
 from mesh.core.errors import Denied
-from mesh.core.sessions import process_in, read_process
+from mesh.core.sessions import Process, process_in, read_process
 from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.registry import profile_writes
@@ -33,7 +33,9 @@ from mesh.observe.processes import is_running
 from mesh.operations.args import WorkerLeaveArgs, WorkerMeterArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.operations.token_scope import is_within
 from mesh.storage.worker_registry import registrations
+from mesh.worknode.gates import lineage
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 
@@ -60,11 +62,23 @@ def _workers(node: Node) -> dict[str, WorknodeId]:
     return node.services.get(_Workers, lambda: _Workers(workers_of(node, node.node_key))).under
 
 
-async def note_worker(context: Context, under: str | None) -> None:
-    """Give the caller's machine its shares, before the caller can start anything."""
-    workers, process = _workers(context.node), process_in(context.session)
-    if process is not None and process.text() not in workers:
-        workers[process.text()] = context.subtree(under)
+async def note_worker(context: Context, under: str | None, process: Process | None = None) -> None:
+    """
+    Give the caller's machine its shares, before the caller can start anything.
+
+    A Python program names its *process*, whose loops may work in several subtrees.
+    """
+    workers, store = _workers(context.node), context.node.replica.store
+    if process is None:
+        process = process_in(context.session)
+        if process is None or process.text() in workers:
+            return
+    subtree, known = context.subtree(under), workers.get(process.text())
+    if known is not None:
+        common = (item for item in lineage(store, subtree) if is_within(store, known, item))
+        subtree = next(common, store.root)
+    if subtree != known:
+        workers[process.text()] = subtree
         await _publish_workers(context.node)
 
 

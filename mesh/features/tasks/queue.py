@@ -26,7 +26,7 @@ from mesh.worknode.kinds import KindRegistry
 from mesh.worknode.names import ancestors_of, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.text import instant_value, to_json
+from mesh.worknode.text import instant_value, parse_duration, to_json
 from mesh.worknode.view import WorknodeSummary, kind_of
 
 #: How long a handed-off task is reserved for its recipient.
@@ -133,7 +133,8 @@ async def wait(context: Context, args: WaitArgs) -> WaitResult:
         raise Precondition(
             "the node is not running, so the status cannot change", hint="start it: mesh up"
         )
-    with trio.move_on_after(args["seconds"]), closing(context.node.subscribe(None)) as events:
+    seconds = args["seconds"] or (parse_duration(args["timeout"]) if args["timeout"] else 0)
+    with trio.move_on_after(seconds), closing(context.node.subscribe(None)) as events:
         while not reached:
             with trio.move_on_after(_POLL_S):
                 await anext(events)

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
 from typing import Final
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
-from capability.ops import NS_PLAIN
+from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
-from mesh.core.errors import UsageError
-from mesh.core.writes import Create, SetRegister, Write
+from mesh.core.errors import Denied, UsageError
+from mesh.core.json_values import VALUE_BYTES_MAX, restored_result, result_mark
+from mesh.core.writes import Append, Create, SetRegister, Write
+from mesh.features.agents.claim_views import Caller, claim_for_result, stored_result
 from mesh.operations.context import Context
-from mesh.worknode.text import node_value
+from mesh.replica.replica import Replica
+from mesh.worknode.inputs import joined_text, split_text
+from mesh.worknode.reading import log
+from mesh.worknode.text import node_of, node_value
 
 #: A longer text becomes a document. Inline results stay in memory, while documents are packed.
 LINE_BYTES_MAX: Final = 1_024
-#: The longest result. Anything larger belongs in an attached file.
-RESULT_BYTES_MAX: Final = 4 * 1024 * 1024
-#: Characters per field, so that four bytes each stay below a field's limit.
-_PART_CHARACTERS: Final = 15_000
+#: A hidden log of `ATTEMPT MARK`. Each mark is about the result of its own author's attempt.
+_MARKS: Final = "_result_marks"
 #: The fields of a document's text: `body`, `body_2`, `body_3` …
 BODY: Final = "body"
 #: A progress line, which makes a poor title for a result.
@@ -34,15 +36,15 @@ async def store_result(context: Context, task_id: WorknodeId, text: str | None) 
     A long or multi-line text is first written to a new document below the task.
 
     Raises:
-        UsageError: The text is longer than `RESULT_BYTES_MAX`; nothing was written.
+        UsageError: The text is longer than `VALUE_BYTES_MAX`; nothing was written.
     """
     size = len((text or "").encode())
-    if size > RESULT_BYTES_MAX:
+    if size > VALUE_BYTES_MAX:
         raise UsageError(
-            f"a result of {size} bytes is longer than the limit of {RESULT_BYTES_MAX} bytes",
+            f"a result of {size} bytes is longer than the limit of {VALUE_BYTES_MAX} bytes",
             hint="attach it as a file: mesh attach TASK FILE",
         )
-    if not text or (size <= LINE_BYTES_MAX and "\n" not in text.strip()):
+    if not text or _is_inline(text):
         return (text or "").strip() or None
     nonce = os.urandom(NONCE_BYTES)
     document = worknode_id(task_id, CLASS_OWN, own_key(context.node.node_key, nonce))
@@ -52,14 +54,41 @@ async def store_result(context: Context, task_id: WorknodeId, text: str | None) 
         Create(task_id, "result", nonce=nonce),
         SetRegister(document, NS_PLAIN, "title", title),
     ]
-    for number, part in enumerate(_parts(text), 1):
-        name = BODY if number == 1 else f"{BODY}_{number}"
+    for name, part in split_text(BODY, text).items():
         await context.submit([*first, SetRegister(document, NS_PLAIN, name, part)])
         first = []
     return node_value(document)
 
 
-def _parts(text: str) -> Iterator[str]:
-    return (
-        text[offset : offset + _PART_CHARACTERS] for offset in range(0, len(text), _PART_CHARACTERS)
-    )
+def _is_inline(text: str) -> bool:
+    return len(text.encode()) <= LINE_BYTES_MAX and "\n" not in text.strip()
+
+
+async def mark_result(
+    context: Context, task_id: WorknodeId, text: str | None, result_type: str | None
+) -> None:
+    """Record the type of the result that the caller is about to report."""
+    replica = context.node.replica
+    mark = result_mark(text, result_type, is_stripped=_is_inline(text or ""))
+    claim = mark and Caller.of(context).last_claim(replica, replica.store.task_state(task_id))
+    if not claim:
+        return
+    try:
+        await context.submit([Append(task_id, NS_WORK, _MARKS, f"{claim.attempt} {mark}")])
+    except Denied:
+        context.warn("the result will be read back as text, since recording its type needs WRITE")
+
+
+def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
+    """Return the text of a task's accepted result, and whether it is JSON."""
+    if (result := replica.store.task_state(task_id).result) is None:
+        return None, False
+    value = stored_result(replica, task_id, result)
+    if (document := node_of(value)) is not None:
+        value = joined_text(replica, document, BODY)
+    claim, mark = claim_for_result(replica, task_id, result), None
+    for _, author, record in log(replica, task_id, NS_WORK, _MARKS):
+        attempt, rest = str(record).partition(" ")[::2]
+        if (author, attempt) == (replica.author_of(claim.at), str(claim.attempt)):
+            mark = rest
+    return restored_result(value if isinstance(value, str) else None, mark)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Callable
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from typing import Any, Final, NotRequired, TypedDict
 from weakref import WeakValueDictionary
 
@@ -21,7 +21,8 @@ from attrs import evolve
 from capability.ids import WorknodeId, session_id
 from crdt.classes import define, field
 from mesh.core.effects import Log
-from mesh.core.errors import Denied, Unavailable, Unknown
+from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
+from mesh.core.sessions import is_detected
 from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
@@ -134,23 +135,31 @@ class _Waiter:
     queue: WorkerQueue
     deadline_s: float
     may_ask_voters: bool = True
+    #: Set for a loop of the SDK, which runs no command.
+    on_selected: Callable[[WorknodeId], None] | None = None
+    _line: trio.StrictFIFOLock | None = None
     #: Holds the turn and the event subscription while this waiter is first in line.
     _turn: ExitStack = field(factory=ExitStack)
     _events: Subscription | None = None
+    _has_news: bool = False
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
     _selected: list[WorknodeId] = field(factory=list)
 
     async def run(self) -> WorkerClaim:
         task_filter = TaskFilter.of(self.args)
         key = repr([value for name, value in self.args.items() if name != "seconds"])
-        line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
-        with self._turn:
+        line = self._line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
+        self.queue.waiters.add(self)
+        try:
             while (claimed := await self.claim(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
                     return {"task": None, "empty": True}
                 await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
                     return {"task": None, "empty": False}
+        finally:
+            self._turn.close()
+            self.queue.waiters.discard(self)
         return claimed
 
     def recall(self) -> None:
@@ -193,8 +202,32 @@ class _Waiter:
                 # After a race, a ready task is refused until the reconciler has set its status.
                 if view is None and self._selected and self._selected[-1] in self._selected[:-1]:
                     self.queue.withhold(self._selected[-1], _POLL_S)
-                if view is None or not await _fail_if_taken_too_often(self.context, view):
-                    return None if view is None else _claimed(self.context, view)
+                if view is None:
+                    self._wake_named_agents()
+                    return None
+                if await _fail_if_taken_too_often(self.context, view):
+                    continue
+                if self.on_selected is not None:
+                    return {"task": view, "empty": False}
+                return _claimed(self.context, view)
+
+    def _wake_named_agents(self) -> None:
+        """If the first in line leaves a task, wake those whose names may give them other rights."""
+        node, own = self.context.node, self.context.session
+        if not self._has_news:
+            return
+        self._has_news = False
+        others = [
+            waiter
+            for waiter in self.queue.waiters
+            if waiter._line is self._line  # noqa: SLF001 - of the same class
+            and waiter.context.session != own
+            and not (is_detected(own) and is_detected(waiter.context.session))
+        ]
+        under = self.context.subtree(self.args["under"]) if others and self.args["under"] else None
+        if others and any(node.tasks.ready(node.now().wall_ms, under=under)):
+            for waiter in others:
+                waiter._sleep.cancel()  # noqa: SLF001 - of the same class
 
     def _accept(self) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
@@ -206,6 +239,8 @@ class _Waiter:
         if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
             raise _NeedsVoters
         self._selected.append(task)
+        if self.on_selected is not None:
+            self.on_selected(task)
         self._events = None
         self._turn.close()
 
@@ -226,6 +261,7 @@ class _Waiter:
                 self._events = self._turn.enter_context(closing(self.context.node.subscribe()))
                 return
             await anext(self._events)
+            self._has_news = True
             await trio.sleep(random.uniform(0, _DEBOUNCE_S_MAX))  # noqa: S311 - not a secret
             with closing(self.context.node.subscribe()) as latest:
                 self._events.cursor = latest.cursor
@@ -309,13 +345,58 @@ async def claim(context: Context, args: WorkerClaimArgs) -> WorkerClaim:
     if (held := held_claim(context)) is not None:
         return held
     queue = context.services.get(WorkerQueue)
-    wait_s = args["seconds"] if context.has_listener and context.is_running else 0
-    waiter = _Waiter(context, args, queue, trio.current_time() + wait_s)
-    queue.waiters.add(waiter)
-    try:
-        return await waiter.run()
-    finally:
-        queue.waiters.discard(waiter)
+    return await _Waiter(context, args, queue, _deadline_s(context, args)).run()
+
+
+def _deadline_s(context: Context, args: WorkerClaimArgs) -> float:
+    may_wait = context.has_listener and context.is_running
+    return trio.current_time() + (args["seconds"] if may_wait else 0)
+
+
+async def claim_several(
+    context: Context, args: WorkerClaimArgs, most: int, on_selected: Callable[[WorknodeId], None]
+) -> tuple[list[WorkView], bool]:
+    """
+    Wait in line for one task, and claim up to *most*. Also return whether no work remains.
+
+    The further claims are made beside the first, so they share its commit and its wait for peers.
+    """
+    queue, tasks = context.services.get(WorkerQueue), list[WorkView]()
+    unstarted, is_dry, is_empty, refusal = most - 1, False, False, None
+
+    async def claim_another() -> None:
+        nonlocal is_dry
+        waiter = _Waiter(context, args, queue, 0, may_ask_voters=False, on_selected=on_selected)
+        # The caller's next request meets an error again.
+        with suppress(MeshError, _NeedsVoters):
+            claimed = None if is_dry else await waiter.claim(TaskFilter.of(args))
+            if claimed is not None and claimed["task"] is not None:
+                tasks.append(claimed["task"])
+                # The first may have lost its task, and must not wait while these are held.
+                first.recall()
+                return
+        is_dry = True
+
+    def start_others(task: WorknodeId) -> None:
+        nonlocal unstarted
+        on_selected(task)
+        for _ in range(unstarted):
+            nursery.start_soon(claim_another)
+        unstarted = 0
+
+    first = _Waiter(context, args, queue, _deadline_s(context, args), on_selected=start_others)
+    async with trio.open_nursery() as nursery:
+        try:
+            claimed = await first.run()
+        except MeshError as error:
+            refusal = error
+        else:
+            is_empty = claimed["empty"]
+            if claimed["task"] is not None:
+                tasks.insert(0, claimed["task"])
+    if refusal is not None and (not tasks or isinstance(refusal, Unknown)):
+        raise refusal
+    return tasks, is_empty
 
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:

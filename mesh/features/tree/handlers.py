@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import nullcontext
 from typing import TypedDict
 from weakref import WeakValueDictionary
 
@@ -13,6 +14,7 @@ from capability.ids import NONCE_BYTES, TRASH, WorknodeId
 from capability.ops import NS_PLAIN
 from crdt.text import has_conflict
 from mesh.core.errors import Precondition, UsageError
+from mesh.core.json_values import checked_input
 from mesh.core.writes import AddToSet, Move, SetRegister, Write
 from mesh.features.agents.agent_sessions import SessionView, session_views
 from mesh.features.agents.assignment import name_of
@@ -55,6 +57,7 @@ from mesh.worknode.compose import Composed, create_writes, shared_key, update_wr
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
 from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged
+from mesh.worknode.inputs import with_input
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
@@ -112,6 +115,7 @@ async def _submit_if_any(context: Context, writes: Sequence[Write]) -> None:
 async def create(context: Context, args: CreateArgs) -> Created:
     replica = context.node.replica
     fields = changes_of(args, name_of(context), is_create=True).initial()
+    value = None if args["input"] is None else checked_input(args["input"])
     key = None if args["key"] is None else shared_key(args["key"])
     if args["follow_up"] and (args["kind"] not in CLAIMABLE or not args["under"]):
         raise UsageError("a follow-up is a task that another has found", hint="leave out --kind")
@@ -152,10 +156,7 @@ async def create(context: Context, args: CreateArgs) -> Created:
     if not existed:
         check_quota(context, parent, args["kind"])
         reject_dependency_cycles(context, composed.writes, parent)
-        if args["attach"]:
-            await create_with_files(context, composed.node, writes, args["attach"])
-        else:
-            await _submit_if_any(context, writes)
+        await _submit_creation(context, composed.node, writes, args["attach"], value)
         if args["follow_up"]:
             context.warn("it is a follow-up: it starts only once approved, and your task goes on")
         else:
@@ -163,6 +164,25 @@ async def create(context: Context, args: CreateArgs) -> Created:
     elif args["attach"]:
         context.warn("the item exists, so nothing was attached; to add files: mesh attach")
     return {**context.response(composed.node), "existed": existed}
+
+
+async def _submit_creation(
+    context: Context,
+    item: WorknodeId,
+    writes: Sequence[Write],
+    files: Sequence[str],
+    value: str | None,
+) -> None:
+    first, *rest = [list(writes)] if value is None else with_input(item, writes, value)
+    # A long input takes several entries, which neither a hang-up nor a crash may separate.
+    with trio.CancelScope(shield=bool(rest)):
+        async with context.node.one_entry() if rest else nullcontext():
+            if files:
+                await create_with_files(context, item, first, files)
+            else:
+                await _submit_if_any(context, first)
+            for batch in rest:
+                await context.submit(batch)
 
 
 def _goal_writes(store: Store, new: Composed, parent: WorknodeId, args: CreateArgs) -> list[Write]:

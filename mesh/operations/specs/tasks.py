@@ -283,6 +283,12 @@ _DONE: Final = Operation(
                 "under the task."
             ),
         ),
+        Argument(
+            "result_type",
+            choices=("json", "text"),
+            is_cli_argument=False,
+            help="Have programs read a claimed task's result back as JSON, or as this exact text.",
+        ),
         _SUBTASKS,
         Argument(
             "met",
@@ -328,7 +334,12 @@ _DONE: Final = Operation(
 _FAIL: Final = Operation(
     "fail",
     "mesh.features.tasks.completion:fail",
-    (_NODES, Argument("reason", value="TEXT", help="What went wrong."), _PROCESS),
+    (
+        _NODES,
+        Argument("reason", value="TEXT", help="What went wrong."),
+        Argument("final", "flag", default=False, is_cli_argument=False, help="Do not retry it."),
+        _PROCESS,
+    ),
     effect="write",
     acts=True,
     help="Report that an attempt at a task failed.",

@@ -118,6 +118,12 @@ _CREATE: Final = Operation(
             ),
         ),
         Argument(
+            "input",
+            value="JSON",
+            bytes_max=4 * 1024 * 1024,
+            help="A value for the task's worker, which finds it in the file $MESH_INPUT_FILE.",
+        ),
+        Argument(
             "acceptance",
             "texts",
             default=(),

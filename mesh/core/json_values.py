@@ -1,0 +1,73 @@
+"""The JSON text of a task's input, and the mark that gives a stored result its type back."""
+
+from __future__ import annotations
+
+import json
+import math
+from typing import Any, Final
+
+from mesh.core.errors import UsageError
+
+#: The largest input, and the largest result. Anything larger belongs in an attached file.
+VALUE_BYTES_MAX: Final = 4 * 1024 * 1024
+#: Well within Python's recursion limit, wherever a value is read.
+NESTING_MAX: Final = 100
+#: The types that `done` can be told for its result.
+JSON, TEXT = "json", "text"
+_EXACTLY: Final = "="
+
+
+def checked_input(text: str) -> str:
+    """Return an input without a byte order mark. Raises UsageError unless it is JSON."""
+    text = text.removeprefix("\ufeff").strip()
+    try:
+        level = [json.loads(text, parse_constant=_finite, parse_float=_finite)]
+        for _ in range(NESTING_MAX + 1):
+            level = [member for value in level for member in _members(value)]
+            if not level:
+                return text
+    except RecursionError:
+        pass
+    except ValueError as error:
+        raise UsageError(
+            f"the input {text!r:.60} is not JSON: {error}",
+            hint="""put names and text in straight double quotes, as in '{"text": "hello"}'""",
+        ) from None
+    raise UsageError(f"the input nests more than {NESTING_MAX} levels deep", hint="flatten it")
+
+
+def _finite(text: str) -> float:
+    if not math.isfinite(number := float(text)):
+        raise ValueError(f"{text:.20} is not a finite number")
+    return number
+
+
+def _members(value: object) -> list[Any]:
+    if isinstance(value, dict):
+        return list(value.values())
+    return value if isinstance(value, list) else []
+
+
+def is_same_input(one: str | None, other: str | None) -> bool:
+    """Compare two inputs, apart from spacing and the order of keys."""
+    if one == other or one is None or other is None:
+        return one == other
+    return len({json.dumps(json.loads(text), sort_keys=True) for text in (one, other)}) == 1
+
+
+def result_mark(text: str | None, result_type: str | None, *, is_stripped: bool) -> str | None:
+    """Return the mark for a result; None if its stored text is already the whole value."""
+    if result_type == JSON:
+        return JSON
+    if result_type == TEXT and text is not None and is_stripped:
+        return None if text and text == text.strip() else _EXACTLY + text
+    return None
+
+
+def restored_result(stored: str | None, mark: str | None) -> tuple[str | None, bool]:
+    """Return a result's text as it was given, and whether that is JSON."""
+    if mark is not None and mark.startswith(_EXACTLY):
+        exact = mark.removeprefix(_EXACTLY)
+        if exact.strip() == (stored or ""):
+            return exact, False
+    return stored, mark == JSON and stored is not None

@@ -1,0 +1,83 @@
+"""
+Waiting for a change of certain items, at no cost for a change of others.
+
+One of the waiting calls compares the store's changes with the watched items, and wakes the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import trio
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.node.node import Node
+from mesh.worknode.store import Store
+
+
+@define(eq=False)
+class _Watches:
+    by_item: dict[WorknodeId, set[ItemWatch]] = field(factory=dict)
+    turn: trio.Lock = field(factory=trio.Lock)
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+
+    def distribute(self, store: Store) -> None:
+        if self._store is not store:
+            self._store, self._changed = store, store.follow_rarely()
+            self._changed.update(self.by_item)
+        for item in self._changed:
+            for watch in self.by_item.get(item, ()):
+                watch.note(item)
+        self._changed.clear()
+
+
+class ItemWatch:
+    """
+    Collects the changes of `items` until it is closed.
+
+    It can miss a task that is finished and evicted while no call waits. So a caller that keeps it
+    between calls must also read its items again from time to time.
+    """
+
+    def __init__(self, node: Node) -> None:
+        self.items: set[WorknodeId] = set()
+        self._node, self._all = node, node.services.get(_Watches)
+        self._changed: set[WorknodeId] = set()
+        self._sleep = trio.CancelScope()
+
+    def add(self, items: Iterable[WorknodeId]) -> None:
+        self._all.distribute(self._node.replica.store)
+        for item in items:
+            self.items.add(item)
+            self._all.by_item.setdefault(item, set()).add(self)
+
+    def remove(self, item: WorknodeId) -> None:
+        self.items.remove(item)
+        self._changed.discard(item)
+        self._all.by_item[item].remove(self)
+        if not self._all.by_item[item]:
+            del self._all.by_item[item]
+
+    def close(self) -> None:
+        for item in list(self.items):
+            self.remove(item)
+
+    def note(self, item: WorknodeId) -> None:
+        """Have `changes` return *item*."""
+        self._changed.add(item)
+        self._sleep.cancel()
+
+    async def changes(self, deadline_s: float) -> set[WorknodeId]:
+        """Wait for a durable change, and return the changed items; none at the deadline."""
+        with trio.move_on_at(deadline_s) as self._sleep:
+            if not self._changed:
+                async with self._all.turn:
+                    while True:
+                        self._all.distribute(self._node.replica.store)
+                        await self._node.next_change.wait()
+        await self._node.settled()
+        self._all.distribute(self._node.replica.store)
+        changed, self._changed = self._changed, set()
+        return changed

@@ -1,0 +1,169 @@
+"""Values in and out: creating tasks with inputs in batches, and waiting for their results."""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Final, TypedDict
+
+import trio
+
+from capability.ids import WorknodeId
+from crdt.classes import define, field
+from mesh.core.errors import MeshError, Precondition
+from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
+from mesh.features.agents.claim_views import describe_obstacle, standing_failure
+from mesh.features.tasks.eligibility import over_budget
+from mesh.features.tasks.item_watch import ItemWatch
+from mesh.features.tasks.results import whole_result
+from mesh.operations.args import ValuesCreateArgs, ValuesInputArgs, ValuesResultsArgs
+from mesh.operations.context import Context
+from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.operations.envelope import failure, status_of
+from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode.inputs import input_of
+from mesh.worknode.names import short_id
+from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import END_STAGES, Stage
+from mesh.worknode.text import id_text
+from mesh.worknode.view import kind_of
+
+#: Watches that are kept between calls. The owner of a dropped one names its tasks again.
+_KEPT_MAX: Final = 64
+#: Results in one response, so that reading them does not hold up the node.
+_ENDED_MAX: Final = 200
+
+
+class CreatedMany(TypedDict):
+    """The responses of `create`, up to the first task that `differs` or meets a `refusal`."""
+
+    created: list[Any]
+    differs: bool
+    refusal: dict[str, Any] | None
+
+
+class Ended(TypedDict):
+    """A task that has ended; `text` is its whole result, or the reason for its failure."""
+
+    id: str
+    stage: Stage
+    text: str | None
+    is_json: bool
+
+
+class Results(TypedDict):
+    """The tasks that have ended, the name under which the rest are watched, and why they wait."""
+
+    ended: list[Ended]
+    watch: str | None
+    why: str | None
+
+
+@define
+class _Kept:
+    """Watches between two calls. A name is good for one call, whose response may be lost."""
+
+    by_name: dict[str, ItemWatch] = field(factory=dict)
+
+    def keep(self, watch: ItemWatch) -> str:
+        if len(self.by_name) >= _KEPT_MAX:
+            self.by_name.pop(next(iter(self.by_name))).close()
+        name = os.urandom(8).hex()
+        self.by_name[name] = watch
+        return name
+
+
+async def create(context: Context, args: ValuesCreateArgs) -> CreatedMany:
+    response = CreatedMany(created=[], differs=False, refusal=None)
+    common = {"session": context.session or None, "answer": "short" if context.is_short else None}
+    async with context.node.one_entry():
+        for title, more in args["tasks"]:
+            arguments = {**more, **common, "title": title} if isinstance(more, dict) else more
+            try:
+                task = await perform(context, OPERATIONS["create"], arguments)
+            except MeshError as error:
+                response["refusal"] = {**failure(error), "status": status_of(error)}
+                break
+            if task["existed"]:
+                replica = context.node.replica
+                stored = input_of(replica, resolve(replica, task["id"]))
+                response["differs"] = not is_same_input(stored, more.get("input"))
+            response["created"].append(task)
+            if response["differs"]:
+                break
+    return response
+
+
+async def input_(context: Context, args: ValuesInputArgs) -> str | None:
+    return input_of(context.node.replica, resolve(context.node.replica, args["node"]))
+
+
+async def results(context: Context, args: ValuesResultsArgs) -> Results:
+    """Wait until some of the tasks have ended. Cost: O(tasks that are new or have changed)."""
+    node, kept = context.node, context.services.get(_Kept)
+    await refresh_backlog(node, TimeSlices(node))
+    added = [resolve(node.replica, name) for name in args["nodes"]]
+    watch = kept.by_name.pop(args["watch"], None) if args["watch"] else ItemWatch(node)
+    if watch is None:
+        return {"ended": [], "watch": None, "why": None}
+    deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
+    name = why = None
+    try:
+        watch.add(added)
+        for task in added:
+            watch.note(task)
+        while not (ended := _take_ended(context, watch, await watch.changes(deadline_s))):
+            if trio.current_time() >= deadline_s:
+                break
+        # After a wait in vain the caller names its tasks again, since a task also ends without a
+        # change of its own: when it expires, or when an ancestor is archived.
+        if watch.items and (ended or not args["seconds"]):
+            name = kept.keep(watch)
+        elif watch.items:
+            why = _why_open(context, watch.items)
+    finally:
+        if name is None:
+            watch.close()
+    return {"ended": ended, "watch": name, "why": why}
+
+
+def _take_ended(context: Context, watch: ItemWatch, changed: set[WorknodeId]) -> list[Ended]:
+    ended: list[Ended] = []
+    room = VALUE_BYTES_MAX
+    for task in changed:
+        if room <= 0 or len(ended) >= _ENDED_MAX:
+            watch.note(task)
+        elif (end := _end_of(context, task)) is not None:
+            ended.append(end)
+            watch.remove(task)
+            room -= len(end["text"] or "")
+    return ended
+
+
+def _end_of(context: Context, task: WorknodeId) -> Ended | None:
+    replica = context.node.replica
+    stage = context.node.tasks.stage(task, context.node.now().wall_ms)
+    if stage is None:
+        raise Precondition(
+            f"{short_id(replica, task)} is a {kind_of(replica.store, task)}, which has no result",
+            hint="name a task",
+        )
+    if stage not in END_STAGES.values():
+        return None
+    text, is_json = None, False
+    if stage is Stage.DONE:
+        text, is_json = whole_result(replica, task)
+    elif stage is Stage.FAILED:
+        text = standing_failure(replica, task)
+    return {"id": id_text(task), "stage": stage, "text": text, "is_json": is_json}
+
+
+def _why_open(context: Context, tasks: set[WorknodeId]) -> str:
+    """Describe the task that best explains a wait: a running one, else a ready one, else any."""
+    node, now_ms = context.node, context.node.now().wall_ms
+    by_stage = {node.tasks.stage(task, now_ms): task for task in tasks}
+    if running := by_stage.get(Stage.RUNNING):
+        return f"{short_id(node.replica, running)} is running"
+    task = by_stage.get(Stage.READY) or min(tasks)
+    obstacle = node.tasks.obstacle(task, now_ms) or over_budget(context, task)
+    why = describe_obstacle(node.replica, obstacle) if obstacle else "waits for a worker"
+    return f"{short_id(node.replica, task)} {why}"

@@ -1,0 +1,164 @@
+"""Operation specs for the SDK's work loops and values. They have no commands of their own."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.operations.spec import MISSING, Argument, Family, Operation
+from mesh.operations.specs import policy, tasks
+
+#: The most tasks that one call claims.
+TAKEN_MAX: Final = 64
+
+_READY: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "ready")
+_DONE: Final = next(spec for spec in tasks.TASKS.operations if spec.name == "done")
+_FILTERS: Final = tuple(it for it in _READY.arguments if it.name in {"under", "skills"})
+_PROCESS: Final = next(it for it in _READY.arguments if it.name == "process")
+_SECONDS: Final = Argument(
+    "seconds", "number", default=0.0, least=0, most=300, help="How long a streamed call waits."
+)
+_OWNER: Final = Argument("owner", bytes_max=64, help="The calling process, as PID:START.")
+
+#: What `loop_report` takes for each run.
+REPORT: Final = (
+    Argument("attempt", "int", required=True, least=0),
+    Argument("spent", "pairs", default=()),
+    Argument("end", choices=("done", "fail", "release", "worker_abandon")),
+    Argument("arguments", "pairs", default=()),
+)
+#: The totals for each model in a run's `spent`.
+SPENT: Final = tuple(
+    argument
+    for argument in policy.RECORD.arguments
+    if argument.name in {"cost", "input_tokens", "cached_tokens", "output_tokens"}
+)
+
+FAMILY: Final = Family(
+    "programs",
+    "Programs",
+    (
+        Operation(
+            "loop_take",
+            "mesh.features.tasks.loops:take",
+            (
+                *_FILTERS,
+                Argument(
+                    "count", "int", default=1, least=1, most=TAKEN_MAX, help="The most to claim."
+                ),
+                Argument("until_empty", "flag", default=False, help="As for `worker_claim`."),
+                Argument("request", bytes_max=64, help="A name for this call; see `loop_strays`."),
+                _SECONDS,
+                _OWNER,
+                _PROCESS,
+            ),
+            effect="write",
+            acts=True,
+            is_long_poll=True,
+            is_command=False,
+            help="Wait for a ready task, and claim it together with others that are ready.",
+            answer="`tasks`, their short `inputs` by id, and `empty`",
+            needs="CLAIM",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "loop_watch",
+            "mesh.features.tasks.loops:watch",
+            (
+                Argument("runs", "pairs", default=(), help="Tasks of a loop, with their attempts."),
+                Argument("claims", "pairs", default=(), help="Likewise, tasks from `claim`."),
+                _SECONDS,
+                _OWNER,
+            ),
+            effect="read",
+            acts=True,
+            is_long_poll=True,
+            is_command=False,
+            help="Wait until one of the caller's claims has ended, or a run must stop.",
+            answer="a list of `id, attempt`, with `state` and `stop` as for `worker_status`",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "loop_report",
+            "mesh.features.tasks.loops:report",
+            (
+                Argument(
+                    "runs",
+                    "pairs",
+                    default=(),
+                    help="Tasks, each with its `attempt`, and with the totals `spent` by model, or "
+                    "the operation that is its `end` and the `arguments` of that.",
+                ),
+            ),
+            effect="write",
+            acts=True,
+            bytes_max=_DONE.bytes_max,
+            is_command=False,
+            help="Record the usage and the ends of several runs, usually in one entry.",
+            answer="a list as from `loop_watch`, with each run's `refusal` or null",
+            needs="CLAIM",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "loop_strays",
+            "mesh.features.tasks.loops:strays",
+            (
+                *_FILTERS,
+                Argument("request", bytes_max=64, help="A `loop_take` whose response was lost."),
+            ),
+            effect="read",
+            acts=True,
+            is_long_poll=True,
+            is_command=False,
+            help="List the caller's claims on which no running program is known to work.",
+            answer="a list of `id, has_run`",
+            errors=(MISSING,),
+        ),
+        Operation(
+            "values_create",
+            "mesh.features.tasks.values:create",
+            (
+                Argument(
+                    "tasks",
+                    "pairs",
+                    default=(),
+                    help="Titles, each with the other arguments of `create`.",
+                ),
+            ),
+            effect="write",
+            bytes_max=_DONE.bytes_max,
+            is_command=False,
+            help="Create several tasks with their inputs, in one commit.",
+            answer="`created`; it ends early at a `refusal`, or with an existing task whose input "
+            "`differs`",
+            needs="CREATE",
+        ),
+        Operation(
+            "values_input",
+            "mesh.features.tasks.values:input_",
+            (Argument("node", required=True, help="The task's id, id prefix or path."),),
+            effect="read",
+            is_command=False,
+            help="Return a task's input.",
+            answer="its JSON text, or null",
+            errors=(MISSING,),
+            may="read",
+            subtree=("node",),
+        ),
+        Operation(
+            "values_results",
+            "mesh.features.tasks.values:results",
+            (
+                Argument("nodes", "texts", default=(), help="The tasks to wait for."),
+                Argument("watch", bytes_max=64, help="From the last response, to add its tasks."),
+                _SECONDS,
+            ),
+            effect="read",
+            is_long_poll=True,
+            is_command=False,
+            help="Wait until some of the tasks have ended, and return their whole results.",
+            answer="`ended`, a list of `id, stage, text, is_json`; `why` none has; and `watch`, "
+            "without which the next call must name all its tasks",
+            errors=(MISSING,),
+        ),
+    ),
+)

@@ -1,0 +1,69 @@
+"""
+A task's input: JSON text in the hidden registers `_input`, `_input_2`, `_input_3` and so on.
+
+It is written once, with the task, and leaves memory with it. Released nodes store and ignore it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from mesh.core.writes import SetRegister, Write
+from mesh.worknode.reading import Readable, register
+from mesh.worknode.text import instant_value
+
+INPUT: Final = "_input"
+#: Characters per field, so that four bytes each stay below a field's limit.
+_PART_CHARACTERS: Final = 15_000
+_NOT_BEFORE: Final = "not_before"
+#: The start of the year 3000.
+_NEVER_MS: Final = 32_503_680_000_000
+
+
+def split_text(name: str, text: str) -> dict[str, str]:
+    """Divide a long text among the fields NAME, NAME_2, NAME_3 and so on."""
+    offsets = enumerate(range(0, len(text), _PART_CHARACTERS), 1)
+    return {_part_name(name, number): text[at : at + _PART_CHARACTERS] for number, at in offsets}
+
+
+def joined_text(replica: Readable, item: WorknodeId, name: str) -> str:
+    """Return the text that `split_text` has divided."""
+    parts: list[str] = []
+    while True:
+        part = register(replica, item, NS_PLAIN, _part_name(name, len(parts) + 1))
+        if not isinstance(part, str):
+            return "".join(parts)
+        parts.append(part)
+
+
+def _part_name(name: str, number: int) -> str:
+    return name if number == 1 else f"{name}_{number}"
+
+
+def has_input(replica: Readable, task: WorknodeId) -> bool:
+    return register(replica, task, NS_PLAIN, INPUT) is not None
+
+
+def input_of(replica: Readable, task: WorknodeId) -> str | None:
+    return joined_text(replica, task, INPUT) or None
+
+
+def with_input(task: WorknodeId, creation: Sequence[Write], text: str) -> list[list[Write]]:
+    """
+    Return the batches that create a task with its input. Each of them fits in an entry.
+
+    A peer may have only the first entries of a long input, so the task is deferred until the last.
+    """
+    first, *rest = (SetRegister(task, NS_PLAIN, *part) for part in split_text(INPUT, text).items())
+    if not rest:
+        return [[*creation, first]]
+    own = [it for it in creation if isinstance(it, SetRegister) and it.name == _NOT_BEFORE]
+    deferral = SetRegister(task, NS_PLAIN, _NOT_BEFORE, instant_value(_NEVER_MS))
+    return [
+        [*(write for write in creation if write not in own), first, deferral],
+        *(list[Write]([part]) for part in rest),
+        [*own] or [SetRegister(task, NS_PLAIN, _NOT_BEFORE, None)],
+    ]
