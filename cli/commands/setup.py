@@ -62,6 +62,9 @@ class _Agent(click.Choice):  # type: ignore[type-arg]
     "instructions.",
 )
 @click.option(
+    "--left-out", is_flag=True, help="List all that set-up leaves out of the check; change nothing."
+)
+@click.option(
     "--check",
     is_flag=True,
     help="With AGENT, only check its settings; exit with 1 if they are incomplete.",
@@ -81,6 +84,7 @@ def setup(
     runs: str | None,
     unattended: bool,
     draft: bool,
+    left_out: bool,
     budget: str | None,
     **hooks: bool,
 ) -> int:
@@ -103,17 +107,12 @@ def setup(
             "--budget needs --unattended",
             hint="add it; or, to keep approvals: mesh budget set PROJECT --cost USD --hard",
         )
+    if left_out:
+        return _list_omissions(
+            app, is_alone=not any((agent, runs, unattended, draft, *hooks.values()))
+        )
     if agent is not None and runs is None:
-        if option := "--draft" * draft or "--unattended" * unattended:
-            raise UsageError(
-                f"`mesh setup {agent}` only adds hooks, so it takes no {option}",
-                hint=f"use: mesh setup {option} --agent {agent}",
-            )
-        if words:
-            raise UsageError(
-                f"`mesh setup {agent}` takes no further argument, but got {words[0]!r:.80}",
-                hint=f"to pass it to the worker's agent: mesh setup --agent {agent} -- ARGUMENTS",
-            )
+        _refuse_for_hooks(agent, words, "--draft" * draft or "--unattended" * unattended)
         return _connect(app, agent, **hooks)
     for name in filter(hooks.__getitem__, ("check", "mcp")):
         raise UsageError(
@@ -132,6 +131,27 @@ def setup(
     wish = Unattended(None if budget is None else parse_usd(budget)) if unattended else None
     words = words if agent is None else (agent, *words)
     return set_up(app, runs, words, is_confirmed=yes, drafts=draft, wish=wish)
+
+
+def _list_omissions(app: App, *, is_alone: bool) -> int:
+    if not is_alone:
+        raise UsageError("--left-out sets nothing up", hint="use it alone: mesh setup --left-out")
+    from cli.commands.clone_setup.run import list_omissions  # noqa: PLC0415 - loads the worker
+
+    return list_omissions(app)
+
+
+def _refuse_for_hooks(agent: str, words: tuple[str, ...], option: str) -> None:
+    if option:
+        raise UsageError(
+            f"`mesh setup {agent}` only adds hooks, so it takes no {option}",
+            hint=f"use: mesh setup {option} --agent {agent}",
+        )
+    if words:
+        raise UsageError(
+            f"`mesh setup {agent}` takes no further argument, but got {words[0]!r:.80}",
+            hint=f"to pass it to the worker's agent: mesh setup --agent {agent} -- ARGUMENTS",
+        )
 
 
 def _connect(app: App, agent: str, *, check: bool, mcp: bool, remove: bool) -> int:

@@ -31,12 +31,14 @@ from mesh.worker.project.clone import CloneSettings
 from mesh.worker.project.file import ENTRIES_MAX, PATH, Values, literal, parse, render
 from mesh.worker.project.setting import Value
 from mesh.worker.project.table import SETTINGS
+from mesh.worker.setup import dropped, omissions
 from mesh.worker.setup.files import Files
+from mesh.worker.setup.omissions import Omission, Rank, Reason
 from mesh.worker.setup.parts import patterns_of_tests
 from mesh.worker.setup.proposal import without_covered_hosts
 from mesh.worker.setup.server import Target, find_protection, find_remote, find_target
 from mesh.worker.setup.source import Source, choose_file
-from mesh.worker.setup.survey import Survey
+from mesh.worker.setup.survey import Addition, Survey
 
 
 @define(kw_only=True)
@@ -52,6 +54,7 @@ class Plan:
         local: The settings to record in git's configuration, since the file lacks them.
         data: The file's content, unless the checkout has another that must not be replaced.
         survey: What has proposed the commands, unless someone has changed them.
+        dropped: The additions that a trial run has dropped, and that the check still lacks.
         worktrees: Where a clone that has none yet will have its worktrees.
         found: What was found out, and what a person should know.
     """
@@ -69,6 +72,7 @@ class Plan:
     unattended: Unattended | None = None
     data: bytes | None = None
     survey: Survey | None = None
+    dropped: dict[Addition, Reason] = field(factory=dict)
     worktrees: Path | None = None
     found: list[str] = field(factory=list)
 
@@ -81,6 +85,24 @@ class Plan:
         """Whether the checkout's file is unpublished, and as `mesh setup` would write it."""
         path = self.repository.top / PATH
         return self.is_own_file and path.read_bytes() == render(self.values).encode()
+
+    def new_survey(self) -> Survey:
+        return Survey.of(Files.of(self.repository.git, self.target.tip), self.target.branch)
+
+    @property
+    def left_out(self) -> dict[str, Omission]:
+        """The omissions of a proposal; of a person's file, only the dropped steps."""
+        found = {it.name: Omission(why, rank=Rank.DROPPED) for it, why in self.dropped.items()}
+        return found | self.survey.left_out if self.survey else found
+
+    def all_omissions(self) -> dict[str, Omission]:
+        """Return what a proposal would leave out, and those of its steps that the file lacks."""
+        survey = self.survey or self.new_survey()
+        absent = Omission(Reason.NOT_IN_FILE, "the check does not spell it out", Rank.SUITE)
+        lacking = {
+            addition.name: absent for addition in dropped.missing_from(self.values, survey.added)
+        }
+        return survey.left_out | lacking | self.left_out
 
     def grants(self) -> list[Grant]:
         return acceptance.grants(self.repository, self.values)
@@ -147,6 +169,8 @@ def make_plan(app: App, repository: Repository, agent: str | None, words: Sequen
         plan.values = parse(source.data, plan.origin)
         plan.is_own_file, plan.data = source.is_own, None if source.note else source.data
         _recognise_proposal(plan)
+        _recall_dropped(plan)
+    plan.found += omissions.listing(plan.left_out)
     if not (repository.is_set_up or os.path.lexists(repository.top / WORKTREES)):
         plan.worktrees = outside.choose(repository.top)
     _compare_with_clone(plan, evolve(settings, project=plan.values))
@@ -193,16 +217,22 @@ def commands_of(survey: Survey) -> dict[str, Value]:
 def _recognise_proposal(plan: Plan) -> None:
     """Treat a file as a proposal if an earlier set-up has ended before it could try its steps."""
     if plan.is_generated:
-        survey = Survey.of(Files.of(plan.repository.git, plan.target.tip))
+        survey = plan.new_survey()
         own = {name: plan.values[name] for name in ("setup", "check") if name in plan.values}
         if commands_of(survey) == own:
             plan.survey = survey
             plan.found += survey.notes()
 
 
+def _recall_dropped(plan: Plan) -> None:
+    if reasons := dropped.recorded(plan.repository):
+        missing = dropped.missing_from(plan.values, (plan.survey or plan.new_survey()).added)
+        plan.dropped = {it: reasons[it.name] for it in missing if it.name in reasons}
+
+
 def _propose(plan: Plan, settings: CloneSettings) -> None:
     repository, target = plan.repository, plan.target
-    survey = plan.survey = Survey.of(Files.of(repository.git, target.tip))
+    survey = plan.survey = plan.new_survey()
     proposal = survey.proposal
     plan.found += [f"built with: {', '.join(proposal.tools) or 'nothing known'}", *survey.notes()]
     protection = find_protection(repository, target, settings)
@@ -219,6 +249,7 @@ def _propose(plan: Plan, settings: CloneSettings) -> None:
     values: dict[str, Value | None] = {
         "target": target.branch,
         **commands_of(survey),
+        "env": survey.variables,
         "tests": patterns_of_tests(survey.files)[:ENTRIES_MAX],
         "via": VIA_MESH if target.via == VIA_MESH else None,
         "pull-request": bool(protection and protection.is_protected),

@@ -23,12 +23,13 @@ from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render
 from mesh.worker.project.setting import as_git
 from mesh.worker.project.table import SETTINGS
 from mesh.worker.protocols import Outcome
-from mesh.worker.setup import by_products, draft
-from mesh.worker.setup.files import Files
-from mesh.worker.setup.survey import Survey
+from mesh.worker.setup import by_products, draft, dropped, omissions
+from mesh.worker.setup.omissions import Reason
+from mesh.worker.setup.survey import Addition
 from mesh.worker.shell import mask
 
 _HOSTS: Final = "sandbox.hosts"
+_COMMANDS: Final = ("setup", "check")
 #: The failures that other commands could remove.
 _OF_COMMANDS: Final = frozenset({"setup", "start", "check", "ignored"})
 _BINDING: Final = "let commands listen on local ports? They can then reach all of this Mac's ports"
@@ -60,7 +61,11 @@ class Refinement:
     breaks: bool
 
     def run(self, *, drafts: bool) -> Trial:
-        trial, survey = self._try(), self.plan.survey
+        retried = [addition for addition in self.plan.dropped if self._may_retry(addition)]
+        trial, survey = self._try(retried), self.plan.survey
+        if retried and not trial.failures:
+            trial = self._take_back(retried, trial)
+        self._record_dropped()
         has_gap = trial.failures or trial.doubts or (self.breaks and survey and survey.has_gap)
         if not trial.failures <= _OF_COMMANDS or not (drafts or has_gap):
             return trial
@@ -82,11 +87,47 @@ class Refinement:
     def _say(self, text: str) -> None:
         self.app.note(printable(text))
 
-    def _try(self) -> Trial:
+    def _may_retry(self, addition: Addition) -> bool:
+        commands = " && ".join((*addition.commands.setup, *addition.commands.check))
+        return self._agrees(f"try `{commands}` again, and add it if it passes?", default=True)
+
+    def _take_back(self, retried: Sequence[Addition], trial: Trial) -> Trial:
+        """Add the steps that have now passed alone, unless the whole check then fails."""
+        plan, failed = self.plan, dict(trial.failed_again)
+        if passing := [addition for addition in retried if addition not in failed]:
+            before = {name: plan.values[name] for name in _COMMANDS if name in plan.values}
+            self._adopt(dropped.restored(plan.values, passing), _COMMANDS)
+            if (second := self._try()).failures:
+                self._adopt(before, _COMMANDS)
+                failed |= dict.fromkeys(passing, Reason.FAILS)
+            else:
+                trial = second
+        for addition in retried:
+            if addition in failed:
+                self._leave_out(addition, failed[addition])
+            else:
+                del plan.dropped[addition]
+                self._say(f"✓ {addition.name} passes now, and is part of the check")
+        return trial
+
+    def _leave_out(self, addition: Addition, reason: Reason) -> None:
+        self.plan.dropped[addition] = reason
+        self.app.warning(
+            f"{addition.name} is left out of the check: it {reason}; the next `mesh setup` offers "
+            "it again"
+        )
+
+    def _record_dropped(self) -> None:
+        reasons = {addition.name: reason for addition, reason in self.plan.dropped.items()}
+        dropped.record(self.plan.repository, reasons)
+
+    def _try(self, retried: Sequence[Addition] = ()) -> Trial:
         """Run the trial, and again after each allowance and without the additions that fail."""
         while True:
             survey = self.plan.survey
-            trial = run_trial(self.app, self._may_ignore, survey, breaks=self.breaks)
+            trial = run_trial(
+                self.app, self._may_ignore, survey, breaks=self.breaks, retried=retried
+            )
             # A script cannot judge what the repository's own code has asked for.
             offered = trial.refused if self._has_person else ()
             if hosts := [h for h in offered if confirm(f"the sandbox refused {h}; allow it?")]:
@@ -96,10 +137,11 @@ class Refinement:
                     "config", SETTINGS["sandbox.local-binding"].git_key, "true"
                 )
             elif survey and trial.failed:
-                for addition, reason in trial.failed:
+                for addition, reason in trial.failed.items():
                     survey.drop(addition, reason)
-                    self.app.warning(f"{addition.name} is left out of the check: it {reason}")
-                self._adopt(commands_of(survey), ("setup", "check"))
+                    self._leave_out(addition, reason)
+                self._record_dropped()
+                self._adopt(commands_of(survey), _COMMANDS)
             else:
                 return trial
             # The next run may have the same things to say.
@@ -143,11 +185,12 @@ class Refinement:
 
     def _draft(self, trial: Trial) -> Trial:
         plan, mistake = self.plan, ""
-        survey = plan.survey or Survey.of(Files.of(plan.repository.git, plan.target.tip))
+        survey = plan.survey or plan.new_survey()
+        known = (*survey.notes(), *omissions.listing(plan.all_omissions(), draft.OMISSIONS_MAX))
         before, has_passed = plan.values, not trial.failures
         for number in range(1, draft.ROUNDS_MAX + 1):
             self._say(f"the agent is writing draft {number}; this may take minutes…")
-            facts = (*survey.notes(), as_text(trial.findings), *trial.doubts, trial.output, mistake)
+            facts = (*known, as_text(trial.findings), *trial.doubts, trial.output, mistake)
             try:
                 values, mistake = self._request(draft.prompt(plan.values, facts)), ""
             except InvalidFile as error:
@@ -163,6 +206,8 @@ class Refinement:
             plan.survey, self.breaks = None, True
             self.app.warned.clear()
             if not (trial := self._try()).failures:
+                missing = dropped.missing_from(plan.values, plan.dropped)
+                plan.dropped = {addition: plan.dropped[addition] for addition in missing}
                 return trial
         if has_passed and trial.failures:
             self._adopt({name: before[name] for name in draft.KEYS if name in before}, draft.KEYS)
@@ -177,7 +222,7 @@ class Refinement:
         if report.outcome is not Outcome.DONE:
             raise LocalError(f"the agent gave no draft: {mask(report.text)}")
         values, refused, remarks = draft.read(report.text)
-        remarks = mask(remarks)
+        values, remarks = draft.keeping_ci(values, self.plan.values), mask(remarks)
         self._say(f"{remarks}\n\nthe agent's draft:\n\n{indent(render(values), '    ')}".lstrip())
         # Masking would spoil a test password, so a person must tell it from a real one.
         if mask(render(values)) != render(values):

@@ -24,6 +24,7 @@ from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.project import acceptance
 from mesh.worker.project.file import PATH
 from mesh.worker.project.table import SETTINGS
+from mesh.worker.setup import dropped
 from mesh.worker.watchdog import delete_folder
 
 #: The settings that a set-up may record in git's configuration.
@@ -47,6 +48,7 @@ def remove(app: App) -> int:
     delete_folder(spares.shelf_of(repository))
     delete_folder(repository.state / STORE)
     outside.remove_if_empty(repository.common, repository.top / WORKTREES)
+    dropped.record(repository, {})
     removed += _unset(repository)
     setup_notices.path_of(app.home.path, repository.common).unlink(missing_ok=True)
     (repository.common / LINK_FILE).unlink(missing_ok=True)

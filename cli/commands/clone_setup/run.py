@@ -29,6 +29,7 @@ from mesh.worker.project.file import PATH, Values, render
 from mesh.worker.project.setting import as_git
 from mesh.worker.project.table import SETTINGS
 from mesh.worker.sandbox.sandbox import INSIDE
+from mesh.worker.setup import omissions
 
 
 def own_clone() -> Repository:
@@ -79,17 +80,29 @@ def set_up(
         plan.unattended = unattended.ask(app)
     data = _apply(app, plan)
     refinement = Refinement(app, plan, is_confirmed, breaks=bool(steps))
+    offered = set(plan.dropped)
     findings = refinement.run(drafts=drafts).findings
     warn_of_older_members(app, plan.values)
-    data["left_out"] = plan.survey.left_out if plan.survey else {}
+    data["left_out"] = omissions.as_data(plan.left_out)
     code = int(not all(finding.ok for finding in findings))
-    data |= {"changed": bool(steps), "settings": dict(plan.values)}
+    taken_back = offered.difference(plan.dropped)
+    data |= {"changed": bool(steps or taken_back), "settings": dict(plan.values)}
     data["trial"] = diagnostics.as_data(findings)
     with suppress(MeshError):  # An older node has none.
         app.call("warnings")
     data["unattended"], waits = unattended.describe(app, plan.project.id)
     app.done(data, f"{diagnostics.as_text(findings)}\n\n{_ending(plan, code, waits)}", code=code)
     return code
+
+
+def list_omissions(app: App) -> int:
+    plan = make_plan(app, own_clone(), None, ())
+    left_out = plan.all_omissions()
+    lines = list(omissions.listing(left_out, len(left_out))) or ["nothing known is left out"]
+    if left_out and plan.survey is None:
+        lines.append(f"the check in {PATH} may run some of these in another form")
+    app.done({"left_out": omissions.as_data(left_out)}, printable("\n".join(lines)))
+    return 0
 
 
 def _say(app: App, text: str) -> None:

@@ -46,10 +46,11 @@ from mesh.worker.sandbox.srt import Srt
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
 from mesh.worker.sandbox.versions import differences
 from mesh.worker.setup import by_products, diagnosis
-from mesh.worker.setup.ci import Ci
+from mesh.worker.setup.ci import read_ci
 from mesh.worker.setup.draft import DRAFT_S_MAX
 from mesh.worker.setup.files import Files
 from mesh.worker.setup.login import try_agent
+from mesh.worker.setup.omissions import Reason
 from mesh.worker.setup.server import Target, find_protection, find_target
 from mesh.worker.setup.survey import Addition, Survey
 from mesh.worker.shell import Shell, ShellResult, mask
@@ -77,6 +78,7 @@ class Trial:
         refused: The hosts that its failed steps were refused.
         cannot_listen: Whether a step has failed for want of `local-binding`.
         failed: The proposal's additions that fail alone, each with the reason.
+        failed_again: The same of the additions that an earlier set-up had dropped.
         doubts: What a check that passes would miss.
         output: The end of a failed step's output.
     """
@@ -84,7 +86,8 @@ class Trial:
     findings: list[Finding] = field(factory=list)
     refused: list[str] = field(factory=list)
     cannot_listen: bool = False
-    failed: list[tuple[Addition, str]] = field(factory=list)
+    failed: dict[Addition, Reason] = field(factory=dict)
+    failed_again: dict[Addition, Reason] = field(factory=dict)
     doubts: list[str] = field(factory=list)
     output: str = ""
 
@@ -110,15 +113,18 @@ def run_trial(
     survey: Survey | None = None,
     *,
     breaks: bool = False,
+    retried: Sequence[Addition] = (),
 ) -> Trial:
     """
     Try the current clone's settings, which *survey* may have proposed. The node must be running.
 
     *may_ignore* gets the patterns of the files that the commands leave, and says whether git
-    ignores them now. With *breaks*, a check that passes is tried on broken files too.
+    ignores them now. With *breaks*, a check that passes is tried on broken files too. After such a
+    check, each of the *retried* additions, which it lacks, is run alone.
     """
     connection, repository = connect(app, "trial"), Repository.open(Path.cwd())
-    run = _Run(app, connection, repository, CloneSettings.read(repository.top), survey, breaks)
+    settings = CloneSettings.read(repository.top)
+    run = _Run(app, connection, repository, settings, survey, breaks, retried)
     with ExitStack() as resources:
         resources.enter_context(stop_signals(connection.stopping))
         patterns = run.steps(resources)
@@ -157,6 +163,7 @@ class _Run:
     settings: CloneSettings
     survey: Survey | None = None
     breaks: bool = False
+    retried: Sequence[Addition] = ()
     trial: Trial = field(factory=Trial)
     sandbox: Sandbox | None = None
 
@@ -268,35 +275,45 @@ class _Run:
             return []
         place, began_s = f"{target.branch} ({target.tip[:8]})", self.connection.clock.now()
         self.app.note(printable(f"running the set-up command and the check on {place}…"))
-        for warning in copies.warnings(self.repository):
+        files = Files.of(self.repository.git, target.tip)
+        idle = diagnosis.idle_patterns(self.settings.entries("tests"), files)
+        for warning in (*copies.warnings(self.repository), *idle):
             self.app.warning(warning)
         local_files.learn_secrets(self.repository, copies.listed(self.repository))
         with _showing(merger.shell):
-            run = merger.run_check(target.tip, is_cold=True)
+            run = merger.run_check(target.tip)
         took_s, worktree = self.connection.clock.now() - began_s, merger.worktree
         name = {merger.shell.services.start: "start", merger.check: "check"}.get(run.command)
         if merger.setup and name:
             self.add(Finding("setup", True, f"`{mask(merger.setup)}` succeeds"))
         if (start := merger.shell.services.start) and name == "check":
             self.add(Finding("start", True, f"`{mask(start)}` succeeds"))
-        versions = Ci.of(Files.of(self.repository.git, target.tip)).versions
+        versions = read_ci(files, target.branch).versions
         for warning in diagnosis.other_versions(versions, merger.shell, worktree.folder):
             self.app.warning(warning)
         if run.has_failed:
-            self._failed(name or "setup", run, place, list(diagnosis.missing(worktree, run)))
+            causes = list(diagnosis.neighbours(files, self.repository.top, run))
+            self._failed(name or "setup", run, place, [*causes, *diagnosis.missing(worktree, run)])
         changed, patterns = diagnosis.changed_files(worktree), by_products.patterns_in(worktree)
         if self.survey and self.survey.added and (run.has_failed or changed):
-            failed = diagnosis.failed_additions(self.survey, merger, target.tip, self._say)
-            with _showing(merger.shell):
-                self.trial.failed += failed
+            usual = evolve(merger, setup=" && ".join(self.survey.base.setup))
+            self.trial.failed = self._try_alone(self.survey.added, usual, target.tip)
         if run.has_failed or self.trial.failed:
             return []
         found = f"`{mask(run.command)}` passes on {place}, in {took_s:.0f} s"
         self.add(Finding("check", True, found))
+        if self.retried:
+            self.trial.failed_again = self._try_alone(self.retried, merger, target.tip)
         # Tests of broken code often hang, which also counts as noticing it.
         hasty = evolve(merger.shell, timeout_s=min(2 * took_s + _SLACK_S, merger.shell.timeout_s))
         self._doubt(evolve(merger, shell=hasty), target.tip, changed)
         return patterns
+
+    def _try_alone(
+        self, additions: Sequence[Addition], merger: Merger, tip: str
+    ) -> dict[Addition, Reason]:
+        with _showing(merger.shell):
+            return diagnosis.failed_additions(additions, merger, tip, self._say)
 
     def _doubt(self, merger: Merger, tip: str, changed: list[str]) -> None:
         """Warn of what is wrong with a check that passes."""
@@ -318,6 +335,8 @@ class _Run:
         found, edit = f"`{mask(run.command)}` {run.ending} on {place}", f"correct {name} in {PATH}"
         sandbox = self.sandbox
         is_deaf = isinstance(sandbox, Srt) and sandbox.is_mac and not sandbox.allows_binding
+        if isinstance(sandbox, Srt) and sandbox.is_mac:
+            causes += diagnosis.shared_memory(run.output)
         if is_deaf and (name == "start" or diagnosis.CANNOT_LISTEN.search(run.output)):
             self.trial.cannot_listen = True
             causes.append(

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
+import os
 import posixpath
 import re
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from attrs import evolve
-
+from mesh.features.policy.file_scopes import is_within
 from mesh.worker.git import copies
 from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.landing.merge import Merger
+from mesh.worker.landing.protection import parse_protected
 from mesh.worker.project.file import PATH
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
-from mesh.worker.setup.files import Files
-from mesh.worker.setup.parts import sources
-from mesh.worker.setup.survey import Addition, Survey
+from mesh.worker.setup.files import MAKEFILES, Files
+from mesh.worker.setup.omissions import Reason
+from mesh.worker.setup.parts import manifests, sources
+from mesh.worker.setup.shell_lists import has_command
+from mesh.worker.setup.survey import Addition
 from mesh.worker.shell import Shell, ShellResult
 
 #: Each costs one run of the check. A guess.
@@ -52,6 +55,15 @@ def hidden_port(output: str) -> str | None:
     )
 
 
+def shared_memory(output: str) -> Iterator[str]:
+    """Yield the remedy for a server that a Mac's sandbox has refused System V shared memory."""
+    if re.search(r"\bshm(get|at)\(|could not create shared memory segment", output):
+        yield (
+            "a Mac's sandbox has no System V shared memory, which PostgreSQL needs; run the server "
+            "outside, and have `start` create a database in it, as the guide to macOS shows"
+        )
+
+
 def missing(worktree: Worktree, run: ShellResult) -> Iterator[str]:
     """Yield the remedy for each target or file that *run* seems to have missed."""
     repository = worktree.repository
@@ -73,6 +85,39 @@ def missing(worktree: Worktree, run: ShellResult) -> Iterator[str]:
         )
 
 
+def neighbours(files: Files, top: Path, run: ShellResult) -> Iterator[str]:
+    """Yield the remedy for each path beside the clone *top* that *run* or a build file names."""
+    texts = [("", f"{run.command}\n{run.output}")]
+    texts += [(posixpath.dirname(it), files.text(it)) for it in (*manifests(files), *MAKEFILES)]
+    names = set()
+    for folder, text in texts:
+        for path in re.findall(r"(?<![\w./-])\.\./[\w./-]+", text):
+            outside = re.match(r"(\.\./)+\w[^/]*", posixpath.normpath(posixpath.join(folder, path)))
+            if outside and os.path.lexists(top / outside[0]):
+                names.add(outside[0])
+    for name in sorted(names)[:_NAMED_MAX]:
+        place = shlex.quote(os.path.normpath(top / name))
+        yield (
+            f"{name} is beside your clone, but not beside the worktrees in which commands run; if "
+            "they need it, make it a submodule or a git dependency, or name it by its absolute "
+            f"path and allow that: git config --add mesh.allowRead {place}"
+        )
+
+
+def idle_patterns(entries: Sequence[str], files: Files) -> Iterator[str]:
+    """Yield a warning for each entry of `tests` with a pattern that matches no tracked file."""
+    for entry in entries:
+        for pattern in parse_protected([entry]):
+            if any(is_within(path, [pattern]) for path in files.modes):
+                continue
+            if "{" in entry:
+                named, remedy = entry, "braces are not expanded, so list each alternative"
+            else:
+                named, remedy = pattern, "correct it"
+            yield f"{named!r} in tests matches no file, and protects none; {remedy} in {PATH}"
+            break
+
+
 def other_versions(wanted: Mapping[str, set[str]], shell: Shell, folder: Path) -> Iterator[str]:
     """Name each toolchain of which a command in *folder* gets none of CI's versions."""
     for command in (command for row in TOOLCHAINS for command in row.programs):
@@ -85,25 +130,26 @@ def other_versions(wanted: Mapping[str, set[str]], shell: Shell, folder: Path) -
 
 
 def failed_additions(
-    survey: Survey, merger: Merger, tip: str, note: Callable[[str], None]
-) -> Iterator[tuple[Addition, str]]:
-    """Run each addition alone after the usual set-up; yield those that fail, with the reason."""
-    base, worktree = survey.base, merger.worktree
-    if evolve(merger, setup=" && ".join(base.setup)).prepare(tip) is not None:
-        return
-    done = set(base.setup)
-    for addition in survey.added:
+    additions: Sequence[Addition], merger: Merger, tip: str, note: Callable[[str], None]
+) -> dict[Addition, Reason]:
+    """Run each addition alone after the *merger*'s set-up; return those that fail."""
+    worktree, failed = merger.worktree, dict[Addition, Reason]()
+    if merger.prepare(tip) is not None:
+        return failed
+    done = merger.setup or ""
+    for addition in additions:
         note(f"trying {addition.name} alone…")
         worktree.git("checkout", "--quiet", "--", ".")
-        setup = [command for command in addition.commands.setup if command not in done]
+        setup = [command for command in addition.commands.setup if not has_command(done, command)]
         command = " && ".join((*setup, *addition.commands.check))
         run = merger.shell.run(command, worktree.folder, starts=True)
         if run.has_failed:
-            yield addition, "needs a missing program" if run.code == _NOT_FOUND else "fails here"
+            failed[addition] = Reason.LACKS_PROGRAM if run.code == _NOT_FOUND else Reason.FAILS
         elif changed_files(worktree):
-            yield addition, "changes files"
+            failed[addition] = Reason.CHANGES_FILES
         else:
-            done.update(setup)
+            done = " && ".join((done, *setup))
+    return failed
 
 
 def changed_files(worktree: Worktree) -> list[str]:

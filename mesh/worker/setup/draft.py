@@ -7,10 +7,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from mesh.worker.project.file import InvalidFile, Values, parse, render
+from mesh.worker.project.setting import as_git
+from mesh.worker.setup.survey import CI_VARIABLE
 
 ROUNDS_MAX: Final = 3
 #: The time for one draft. A guess.
 DRAFT_S_MAX: Final = 1_200
+#: The omissions that the prompt names. A guess.
+OMISSIONS_MAX: Final = 100
 KEYS: Final = ("setup", "start", "check", "check-timeout", "tests", "env")
 _BLOCK: Final = re.compile(r"(?ms)^ *(`{3,})(?:toml|TOML)?\s*?\n(.*?)^ *\1\s*?$")
 _PROMPT: Final = """\
@@ -23,15 +27,16 @@ Answer with one ```toml block, which replaces the present settings. It may have 
 - setup: a shell command that installs the dependencies into this folder.
 - start: a shell command that starts the services which the tests need, and returns when they are
   ready. Keep their data in $TMPDIR, and use the ten ports from $MESH_PORT on.
-- check: a shell command with the tests, linters, format checks and type checks that CI runs, in
-  every part of the repository. It must fail if any of them fails, and change no tracked file.
+- check: a shell command with the tests, linters, format checks and type checks that CI requires of
+  each change, in every part of the repository. It must fail if any of them fails. Prefer the
+  project's own entry points, run no suite twice, and keep the comparison after a formatter.
 - check-timeout: in seconds, if an hour is too short.
 - tests: a list of patterns for the test files, fixtures and snapshots.
 - [env]: variables, as NAME = "VALUE". Only $MESH_PORT is expanded.
 
 The commands run in a sandbox, without root, containers, secrets or this machine's servers. Never
-include a step that deploys or publishes. Do not hide a failure. After the block, name each suite
-and each step of CI that you have left out, and why.
+include a step that deploys or publishes, or that is manual, scheduled or allowed to fail. Do not
+hide a failure. After the block, name each suite and step of CI that you have left out, and why.
 
 The present settings:
 
@@ -47,6 +52,14 @@ What is known about them:
 def prompt(values: Values, facts: Iterable[str]) -> str:
     settings = render({name: values[name] for name in KEYS if name in values})
     return _PROMPT.format(settings=settings, facts="\n".join(facts))
+
+
+def keeping_ci(drafted: Values, present: Values) -> Values:
+    """Return a draft with the *present* CI=true, unless it gives that variable a value itself."""
+    own = as_git(drafted.get("env", ()))
+    if CI_VARIABLE not in as_git(present.get("env", ())) or any(it.startswith("CI=") for it in own):
+        return drafted
+    return {**drafted, "env": (CI_VARIABLE, *own)}
 
 
 def read(answer: str) -> tuple[Values, list[str], str]:

@@ -24,8 +24,6 @@ _TESTS: Final = ("test", "test:ci", "test:run", "test:unit")
 _USELESS: Final = re.compile(
     r"no test specified|--watch(?:All)?(?![\w=-])|\bvitest (?:watch|dev)\b"
 )
-#: These runners watch for changes unless CI is set.
-_WATCHERS: Final = re.compile(r"\b(?:react-scripts|craco|react-app-rewired) test\b")
 _SOURCE: Final = (
     r'"resolved": "|^ +resolved "|tarball: |^[^#;\n]*(?:registry *=|RegistryServer:) *"?'
 )
@@ -76,7 +74,8 @@ def _install(manager: str, *, is_locked: bool, is_modern: bool) -> str:
     if manager == "npm":
         return "npm ci" if is_locked else "npm install --no-package-lock"
     if is_modern:
-        return "yarn install --immutable" if is_locked else "yarn install"
+        # With CI=true, Yarn refuses to write the lock file that it needs.
+        return "yarn install --immutable" if is_locked else "yarn install --no-immutable"
     return f"{manager} install --{'frozen' if is_locked else 'no'}-lockfile"
 
 
@@ -93,7 +92,6 @@ def _check(
     has_members = "workspaces" in package or "packages:" in files.text("pnpm-workspace.yaml")
     if (script := _test_script(scripts)) is not None:
         test = f"{manager} test" if script == "test" else f"{manager} run {script}"
-        test = f"CI=true {test}" if _WATCHERS.search(str(scripts[script])) else test
     elif has_members and any(
         _test_script(table(files.document(path), "scripts")) == "test"
         for path in files.matching(r".+/package\.json")

@@ -64,6 +64,10 @@ def parts_of(files: Files) -> list[Part]:
     )
 
 
+def manifests(files: Files) -> list[str]:
+    return files.matching(f"(.*/)?({'|'.join(marks for marks, _ in _LANGUAGES.values())})")
+
+
 def is_aside(folder: str) -> bool:
     return any(map(ASIDE.fullmatch, folder.lower().split("/")))
 

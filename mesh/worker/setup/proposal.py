@@ -22,8 +22,8 @@ def propose(files: Files) -> Proposal:
     """
     Return how to build the repository. Its `check` is empty if nothing was found.
 
-    A language's own test command is preferred to `make test`, which often assumes an environment
-    that its author has prepared by hand.
+    `make test` may assume an environment that its author has prepared by hand. So the survey,
+    which prefers it, needs a language's own test command to fall back on.
     """
     found = _languages(files)
     if tested := [part for part in found if part.check]:

@@ -3,38 +3,34 @@ All that a project checks: the usual commands of its toolchain, and what can be 
 
 The additions are the tests of further parts, and the plain steps of CI and of scripts. Each is
 dropped if it fails the trial run. Whatever is left out is named, with the reason.
+
+No step of CI replaces another command: its arguments, variables or settings may choose other tests.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
 from typing import Final
 
 from attrs import define, evolve, field, frozen
 
 from mesh.worker.setup import steps
-from mesh.worker.setup.ci import Ci, Step
+from mesh.worker.setup.ci import Ci, Step, read_ci
 from mesh.worker.setup.files import Files, Proposal
+from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 from mesh.worker.setup.parts import Part, is_aside, parts_of
 from mesh.worker.setup.proposal import READERS, inside, joined, propose
+from mesh.worker.setup.shell_lists import Command
 
 #: With more, the file would be unreadable. A guess.
 ADDED_MAX: Final = 20
-_COMMAND_CHARACTERS_MAX: Final = 300
-_NAME_CHARACTERS_MAX: Final = 70
-_RUNNER: Final = re.compile(
-    r"\b(pytest|unittest|manage\.py test|go test|cargo test|mocha|jest|vitest)(?![\w.-])(.*)"
-)
-#: The arguments with which a test runner may run only some tests.
-_SELECTION: Final = re.compile(
-    r"(?<= )(?:[\w.]+/\S*|-[kmpgt]\b|--?(?:run|short|lib|doc|grep|ignore|deselect|tag|shard)"
-    r"|\$[({]\w+)"
-)
-_CHECKS: Final = re.compile(
-    r"(?<!la)test|lint|check(?!out)|spec\b|verify|valid|fmt|format|\b(make|p?npm|yarn|tox|nox) "
-)
-_PIP: Final = re.compile(r"(?:python3? -m )?pip3? install ([\w .=/\[\],-]+)")
+#: CI's servers set it, and only then do some runners refuse a focused test or a missing snapshot.
+CI_VARIABLE: Final = "CI=true"
+_ENTRY_POINT: Final = "make test"
+#: The runners of the usual commands that are guesses. `npm test` is the project's own.
+_RUNNER: Final = re.compile(r"\b(pytest|unittest|manage\.py test|go test|cargo test)(?![\w.-])")
 _ACTIVATE: Final = ". .venv/bin/activate"
 _IN_ENVIRONMENT: Final = {"uv": "uv run --no-sync", "Poetry": "poetry run"}
 _OF_NODE: Final = re.compile(r"(?m)(^|[\s@])(p?npm|npx|yarn) ")
@@ -43,19 +39,25 @@ _NOT_PYTHON: Final = ("npm ", "pnpm ", "npx ", "yarn ", "node ", "go", "cargo ")
 _MEMBERS: Final = re.compile(
     r"--workspace|--recursive| -r |workspaces |turbo|\bnx |lerna|go list|mvn|gradle|ctest|pytest"
 )
-#: What is left out for these reasons leaves no gap that a draft could close.
-_HARMLESS: Final = frozenset(
-    {"may deploy or publish", "for another system", "not run on changes", "not the product"}
-)
 
 
 @frozen
 class Addition:
-    """Further *commands*. They may run the same tests as a usual command, which it *replaces*."""
+    """Further *commands*. The project's entry point *replaces* the guesses at it."""
 
     name: str
     commands: Proposal
-    replaces: str | None = None
+    replaces: tuple[str, ...] = ()
+
+
+@frozen
+class _Required:
+    """A *command* of CI, with what pip installs before it and the comparisons after it."""
+
+    step: Step
+    command: Command
+    packages: tuple[str, ...]
+    comparisons: tuple[Command, ...]
 
 
 @define
@@ -66,81 +68,89 @@ class Survey:
     ci: Ci
     base: Proposal
     added: list[Addition] = field(factory=list)
-    left_out: dict[str, str] = field(factory=dict)
+    left_out: dict[str, Omission] = field(factory=dict)
     _parts: dict[Part, Proposal] = field(factory=dict)
-    #: The scripts that run so far, by folder.
-    _covered: dict[str, set[str]] = field(factory=dict)
+    #: What the usual commands run, and what the additions do.
+    _usual: set[Command] = field(factory=set)
+    _taken: set[Command] = field(factory=set)
+    #: The commands that CI requires, each with the sets of variables that its jobs give it.
+    _required: dict[Command, set[tuple[str, ...]]] = field(factory=dict)
+    #: The assignments of CI that the check lacks.
+    _unset: set[str] = field(factory=set)
 
     @classmethod
-    def of(cls, files: Files) -> Survey:
-        survey = cls(files, Ci.of(files), propose(files))
+    def of(cls, files: Files, target: str) -> Survey:
+        survey = cls(files, read_ci(files, target), propose(files))
         for command in survey.base.check:
             survey._cover("", command)
         for part in parts_of(files):
             survey._add_part(part)
-        survey._add_ci()
-        for folder, manager in {"": None, **dict(survey._managers())}.items():
-            for script in steps.own_scripts(files.below(folder), manager):
-                for step in steps.commands_of(Step("", "", script, folder), files):
-                    survey._add_step(step, [])
+        jobs = groupby(survey.ci.steps, lambda step: (step.file, step.job))
+        required = [found for _, job in jobs for found in survey._read_job(list(job))]
+        survey._add_entry_point(required)
+        for found in required:
+            survey._add_required(found)
+        survey._add_own_scripts()
         survey.left_out |= survey.ci.skipped
         return survey
 
     @property
     def proposal(self) -> Proposal:
         whole = joined([self.base, *(addition.commands for addition in self.added)])
-        replaced = {addition.replaces for addition in self.added}
-        return evolve(whole, check=tuple(it for it in whole.check if it not in replaced))
+        replaced = {command for addition in self.added for command in addition.replaces}
+        return evolve(whole, check=comparisons_last(it for it in whole.check if it not in replaced))
+
+    @property
+    def variables(self) -> tuple[str, ...]:
+        """What `[env]` needs. Even without CI, JavaScript's runners may watch unless it is set."""
+        has_ci = bool(self.ci.steps or self.ci.skipped)
+        return (CI_VARIABLE,) if has_ci or any(self._managers()) else ()
 
     @property
     def has_gap(self) -> bool:
-        return not self.proposal.check or not _HARMLESS.issuperset(self.left_out.values())
+        ranks = {omission.rank for omission in self.left_out.values()}
+        return not self.proposal.check or bool(ranks - {Rank.NOT_REQUIRED})
 
-    def drop(self, failed: Addition, reason: str) -> None:
+    def drop(self, failed: Addition, reason: Reason) -> None:
         """Leave an addition out, and bring back what it has replaced."""
-        self.added = [
-            evolve(other, replaces=None) if other.replaces == failed.replaces else other
-            for other in self.added
-            if other.name != failed.name
-        ]
-        self.left_out[failed.name] = reason
+        self.added.remove(failed)
+        self.left_out[failed.name] = Omission(reason, rank=Rank.DROPPED)
 
     def notes(self) -> Iterator[str]:
+        """Yield what a person should know besides the omissions."""
+        check = self.proposal.check
         yield from self.proposal.notes
-        yield from (f"{it.name} replaces `{it.replaces}`" for it in self.added if it.replaces)
+        for usual in filter(check.__contains__, self.base.check):
+            runners = _RUNNER.findall(usual)
+            has_twin = any(runner in it for it in check if it != usual for runner in runners)
+            if has_twin and self._required and _key(usual) not in self._required:
+                yield f"`{usual}` is not from CI; remove it if another step runs the same tests"
         if self.ci.services:
             names = ", ".join(sorted(self.ci.services))
             yield f"CI has the services {names}; tests that need them need a `start` command"
-        if self.ci.variables:
-            names = ", ".join(sorted(self.ci.variables))
+        if self._unset:
+            names = ", ".join(sorted({entry.partition("=")[0] for entry in self._unset}))
             yield f"CI sets {names}; put those that the check needs under [env]"
-        if self.left_out:
-            yield "left out of the check:"
-        for reason in sorted(set(self.left_out.values()), key=lambda it: (it in _HARMLESS, it)):
-            names = ", ".join(name for name, why in self.left_out.items() if why == reason)
-            yield f"  {reason}: {names}"
 
     def _add(self, addition: Addition) -> None:
         length = sum(map(len, addition.commands.check))
-        if len(self.added) < ADDED_MAX and length <= _COMMAND_CHARACTERS_MAX:
+        if len(self.added) < ADDED_MAX and length <= steps.COMMAND_CHARACTERS_MAX:
             self.added.append(addition)
         else:
-            self.left_out[addition.name] = "too much for one command"
+            self.left_out[addition.name] = Omission(Reason.TOO_MUCH, rank=Rank.SUITE)
 
-    def _cover(self, folder: str, command: str, *, is_certain: bool = True) -> bool:
-        """Note that *command* runs, and if that is certain what it calls; return if it is new."""
-        text = steps.expanded(command, self.files.below(folder)) if is_certain else command
-        text = re.sub(r"\b(?:p?npm|yarn)(?: run)? ", "npm ", text)
-        first, *others = (line.strip() for line in re.split(r"\n|&&", text))
-        is_new = first not in (covered := self._covered.setdefault(folder, set()))
-        covered.update((first, *others))
-        return is_new
+    def _cover(self, folder: str, command: str) -> None:
+        """Note that the usual *command* runs, and with it what it calls."""
+        text = steps.expanded(command, self.files.below(folder))
+        self._usual.update(_key(line, folder) for line in re.split(r"\n|&&", text))
 
     def _add_part(self, part: Part) -> None:
         if is_aside(part.folder):
             folders = part.folder.split("/")
             depth = next(at for at, name in enumerate(folders, 1) if is_aside(name))
-            self.left_out[f"{'/'.join(folders[:depth])}/"] = "not the product"
+            self.left_out[f"{'/'.join(folders[:depth])}/"] = Omission(
+                Reason.ASIDE, "its name suggests that it is not the product", Rank.NOT_REQUIRED
+            )
             return
         read = READERS.get(part.language)
         found = (read(self.files.below(part.folder)) if read else None) or Proposal()
@@ -150,13 +160,14 @@ class Survey:
                 return
             is_workspace = "workspaces" in files.document("package.json")
             if part.language == "JavaScript" and (is_workspace or "pnpm-workspace.yaml" in files):
-                self.left_out[str(part)] = "checked only as far as its workspace's scripts go"
+                self.left_out[str(part)] = Omission(Reason.MEMBER)
                 return
         self._parts[part], moved = found, inside(part.folder, found)
         for command in found.check:
             self._cover(part.folder, command)
         if not found.check or found.check[-1].endswith(" run build"):
-            self.left_out[str(part)] = "no test command is known"
+            rank = Rank.SUITE if outer is None else Rank.UNKNOWN
+            self.left_out[str(part)] = Omission(Reason.NO_TESTS, rank=rank)
         if not set(moved.check) <= set(self.base.check):
             self._add(Addition(str(part), moved))
 
@@ -170,36 +181,108 @@ class Survey:
             if part.language == "JavaScript" and found.tools:
                 yield part.folder, found.tools[0].lower()
 
-    def _add_ci(self) -> None:
-        installs: dict[tuple[str, str], list[str]] = {}
-        checking = {step.file for step in self.ci.steps if _may_check(step.script)}
-        for whole in self.ci.steps:
-            if whole.file not in checking:
-                self.left_out[whole.file] = "no known check"
-                continue
-            packages = installs.setdefault((whole.file, whole.job), [])
-            for step in steps.commands_of(whole, self.files):
-                if not whole.obstacle and (found := _PIP.fullmatch(step.script)):
-                    packages.append(found[1])
+    def _read_job(self, job: Sequence[Step]) -> Iterator[_Required]:
+        """Yield the commands of the steps that are understood, and leave the others out."""
+        packages: list[str] = []
+        comparisons = list(map(steps.comparisons_of, job))
+        for index, step in enumerate(job):
+            later = dict.fromkeys(command for found in comparisons[index:] for command in found)
+            for command in self._commands_of(step, job[index + 1 :]):
+                if installation := steps.PIP.fullmatch(command.text):
+                    packages.append(installation[1])
                 else:
-                    self._add_step(step, packages)
+                    self._required.setdefault(_key(*command), set()).add(step.inherited)
+                    yield _Required(step, command, tuple(packages), tuple(later))
 
-    def _add_step(self, step: Step, packages: list[str]) -> None:
-        """Add one command, whose job has installed *packages* with pip."""
-        script, folder = step.script, step.folder
-        short = script[:_NAME_CHARACTERS_MAX] + "…" * (len(script) > _NAME_CHARACTERS_MAX)
-        place = ", ".join(filter(None, (step.file, folder and f"in {folder}")))
-        name = f"`{short}`" + f" ({place})" * bool(place)
-        if step.obstacle:
-            if not any(other.startswith(f"`{script}`") for other in self.left_out) or folder:
-                self.left_out[name] = step.obstacle
+    def _commands_of(self, step: Step, later: Sequence[Step] = ()) -> list[Command]:
+        """Return the commands of *step*, or leave it out."""
+        found = steps.commands_of(step, self.files, later)
+        if not isinstance(found, Omission):
+            return found
+        line, rank = steps.headline(step)
+        if self._has(line, step.folder) and not (step.omission or step.variables or step.inherited):
+            return []
+        if found.rank is not Rank.NOT_REQUIRED:
+            # A bare `npm test` under a condition matters little if the check has that anyway.
+            found = evolve(found, rank=Rank.UNKNOWN if self._has(line, step.folder) else rank)
+        name = _name(line, step.folder, step.file)
+        if name not in self.left_out or found.rank < self.left_out[name].rank:
+            self.left_out[name] = found
+        return []
+
+    def _has(self, script: str, folder: str) -> bool:
+        return _key(script, folder) in self._usual or _key(script, folder) in self._taken
+
+    def _add_entry_point(self, required: Sequence[_Required]) -> None:
+        """Prefer `make test` to each guess whose runner it calls, unless CI runs that guess."""
+        if not steps.has_rule(self.files, "test") or self._has(_ENTRY_POINT, ""):
             return
-        if not self._cover(folder, script, is_certain=False):
+        # A Makefile often writes `$(GO) test`.
+        recipe = re.sub(r"[$(){}]", "", steps.expanded(_ENTRY_POINT, self.files)).lower()
+        runners = set(_RUNNER.findall(recipe))
+        guesses = tuple(
+            usual
+            for usual in self.base.check
+            if runners.intersection(_RUNNER.findall(usual)) and _key(usual) not in self._required
+        )
+        is_wanted = bool(guesses) or not self.ci.steps
+        if is_wanted and self._commands_of(Step("", "", _ENTRY_POINT)):
+            command = Command(_ENTRY_POINT, "")
+            packages = next((it.packages for it in required if it.command == command), ())
+            commands = self._in_environment(command, packages=packages)
+            self._add(Addition(quoted(_ENTRY_POINT), commands, guesses))
+            self._usual.add(_key(_ENTRY_POINT))
+
+    def _add_required(self, required: _Required) -> None:
+        step, command = required.step, required.command
+        variables = self._variables(step, command)
+        script = " ".join((*variables, command.text))
+        if self._has(script, command.folder):
             return
+        self._taken.add(_key(script, command.folder))
+        parts = [self._in_environment(command, variables, required.packages)]
+        # A formatter must never stay in the check without its comparison.
+        parts += [inside(it.folder, Proposal(check=(it.text,))) for it in required.comparisons]
+        name = _name(command.text, command.folder, step.file)
+        if any(name == other.name for other in self.added):
+            name = f"{name}, as step {len(self.added) + 1}"
+        self._add(Addition(name, joined(parts)))
+
+    def _variables(self, step: Step, command: Command) -> tuple[str, ...]:
+        """Return the assignments to put before *command*, and note those that are left to [env]."""
+        if steps.COMPARISON.fullmatch(command.text):
+            return ()
+        key = _key(*command)
+        is_just_usual = key in self._usual and len(self._required[key]) == 1 and not step.variables
+        # The addresses of CI's services would override those of `start`.
+        if step.has_services or is_just_usual:
+            self._unset.update(step.inherited)
+            return step.variables
+        return (*step.inherited, *step.variables)
+
+    def _add_own_scripts(self) -> None:
+        """Add the project's linters, unless it has CI, which then says what a change must pass."""
+        for folder, manager in {"": None, **dict(self._managers())}.items():
+            for script in steps.own_scripts(self.files.below(folder), manager):
+                if self._has(script, folder) or _key(script, folder) in self._required:
+                    continue
+                name = _name(script, folder)
+                if self.ci.steps:
+                    evidence = "no step that was taken from CI names it"
+                    self.left_out[name] = Omission(Reason.NOT_IN_CI, evidence, Rank.NOT_REQUIRED)
+                elif self._commands_of(Step("", "", script, folder)):
+                    self._add(Addition(name, self._in_environment(Command(script, folder))))
+
+    def _in_environment(
+        self, command: Command, variables: Sequence[str] = (), packages: Sequence[str] = ()
+    ) -> Proposal:
+        """Return *command* with the set-up that it needs, in which pip installs *packages*."""
+        script, folder = command
         text, needs, before = steps.expanded(script, self.files.below(folder)), [], []
         if _OF_NODE.search(text) and (part := self._part_at(folder, "JavaScript")):
             needs.append(inside(part.folder, evolve(self._parts[part], check=())))
-        if not script.startswith(_NOT_PYTHON) and (part := self._part_at(folder, "Python")):
+        may_be_python = not (script.startswith(_NOT_PYTHON) or steps.COMPARISON.fullmatch(script))
+        if may_be_python and (part := self._part_at(folder, "Python")):
             found = evolve(self._parts[part], check=())
             if found.tools == ("pip",) and part.folder == folder:
                 more = (f".venv/bin/pip install {words}" for words in packages)
@@ -207,26 +290,22 @@ class Survey:
             elif not re.match(r"uv |poetry |\w+=", script):
                 script = f"{_IN_ENVIRONMENT.get(''.join(found.tools), '')} {script}".strip()
             needs.append(inside(part.folder, found))
-        own = inside(folder, Proposal(check=(*before, " ".join((*step.variables, script)))))
-        replaces = self._usual(folder, text)
-        if replaces != own.check[-1]:
-            self._add(Addition(name, joined([*needs, own]), replaces))
-
-    def _usual(self, folder: str, text: str) -> str | None:
-        """Return the usual command of *folder* if *text* runs all that it does."""
-        for part, found in self._parts.items():
-            if part.folder == folder and found.check:
-                usual = steps.expanded(found.check[-1], self.files.below(folder))
-                is_single = "&&" not in usual and usual.count("\n") <= 1
-                is_single = is_single and not (folder and set(found.check[:-1]) - {_ACTIVATE})
-                if is_single and any(
-                    ours == theirs and set(_SELECTION.findall(more)) <= set(_SELECTION.findall(own))
-                    for ours, own in _RUNNER.findall(usual)
-                    for theirs, more in _RUNNER.findall(text)
-                ):
-                    return inside(folder, found).check[-1]
-        return None
+        own = inside(folder, Proposal(check=(*before, " ".join((*variables, script)))))
+        return joined([*needs, own])
 
 
-def _may_check(script: str) -> bool:
-    return bool(_CHECKS.search(script)) or any(map(steps.is_check, re.split(r"\n|&& *", script)))
+def comparisons_last(commands: Iterable[str]) -> tuple[str, ...]:
+    """Order a check so that one comparison serves all the formatters before it."""
+    return tuple(sorted(commands, key=lambda command: bool(steps.COMPARISON.search(command))))
+
+
+def _key(script: str, folder: str = "") -> Command:
+    """Return what two spellings of one command have in common."""
+    script = re.sub(r"\b(?:p?npm|yarn)(?: run)? ", "npm ", script.strip())
+    launcher = r"^(?:(?:uv|poetry) run (?:--no-sync |--with pytest )*)?(?:python3? -m )?"
+    return Command(re.sub(launcher, "", script), folder)
+
+
+def _name(script: str, folder: str, file: str = "") -> str:
+    place = ", ".join(filter(None, (file, folder and f"in {folder}")))
+    return f"{quoted(script)} ({place})" if place else quoted(script)

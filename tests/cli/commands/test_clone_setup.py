@@ -355,3 +355,26 @@ def test_removal_undoes_the_set_up_and_keeps_all_work(running, shop):
     assert running.run("link", cwd=shop).returncode == 5
     assert (shop / ".worktrees/abcdefgh/a").exists() and (shop / PATH).exists()
     assert set_up(running, shop)[1]["project"] == project == running.ok("show", task)["parent"]
+
+
+@pytest.mark.full
+def test_a_dropped_step_is_offered_again_until_it_passes(running, shop):
+    rules = "test:\n\ttest $$CI = true\ntest-db:\n\ttest -e $$TMPDIR/db\nlint:\n\tfalse\n"
+    (shop / "Makefile").write_text(rules)
+    (shop / ".gitlab-ci.yml").write_text("a: {script: [make test, make test-db, make lint]}")
+    sh(shop, PUSH)
+    lint = {"`make lint` (.gitlab-ci.yml)": "fails here"}
+    both = {"`make test-db` (.gitlab-ci.yml)": "fails here", **lint}
+    assert set_up(running, shop)[1]["left_out"] == both
+    assert running.ok("setup", "--left-out", cwd=shop) == {"left_out": both}
+
+    sh(shop, f"""sed -i '1i start = "touch $TMPDIR/db" # Ours' {PATH}; {PUSH}""")
+    declined = at_terminal(running, shop, ["y", "n", "n"], "--json")
+    assert json.loads(declined.stdout)["data"]["left_out"] == both
+    assert sh(shop, "git status --short") == ""
+
+    code, data = set_up(running, shop)
+    assert (code, data["changed"], data["left_out"]) == (0, True, lint)
+    text = (shop / PATH).read_text()
+    assert parse(text)["check"] == accepted(shop)["check"] == "make test && make test-db"
+    assert "# Ours" in text

@@ -135,7 +135,6 @@ CASES = {
         NO_LOCK,
         "npm run test:ci",
     ),
-    "a runner that watches": (package("react-scripts test"), NO_LOCK, "CI=true npm test"),
     "the script of npm init": (package('echo "Error: no test specified" && exit 1'), NO_LOCK, ""),
     "tests of built files": (
         {**package(scripts={"build": "tsc"}), "test/a.js": "require('../dist/a')"},
@@ -177,7 +176,7 @@ CASES = {
     ),
     "a wrapper without its files": ({"pom.xml": "", "mvnw*": ""}, "", "mvn --batch-mode test"),
     "make": ({"Makefile": "test := 1\nall check: a\n\ttrue"}, "", "make check"),
-    "a language beats make": ({"Makefile": "test:", "go.mod": ""}, "", "go test ./..."),
+    "the fallback for make": ({"Makefile": "test:", "go.mod": ""}, "", "go test ./..."),
     "two languages": ({**package(), "go.mod": ""}, NO_LOCK, "npm test && go test ./..."),
     "projects in folders": (
         {"my api/go.mod": "", "web/package.json": package()["package.json"], "docs/go.mod": ""},

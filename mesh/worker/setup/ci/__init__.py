@@ -1,0 +1,31 @@
+"""
+Reading the steps of a repository's CI: the workflows of GitHub and Gitea, and GitLab's jobs.
+
+Each reader lists the keys and conditions that it understands. Any other one may decide whether a
+step runs, or what it does, so that step gets an `Omission`.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from mesh.worker.setup.ci import github, gitlab
+from mesh.worker.setup.ci.model import Ci, Step
+from mesh.worker.setup.files import Files
+
+__all__ = ["Ci", "Step", "read_ci"]
+
+_UNREAD: Final = (
+    r"\.(travis|drone|cirrus)\.yml|(\.circleci|\.buildkite|\.woodpecker|\.?appveyor).*\.ya?ml"
+    r"|Jenkinsfile|(azure|bitbucket)-pipelines\.yml"
+)
+
+
+def read_ci(files: Files, target: str) -> Ci:
+    """Return what CI runs for a change to the branch *target*."""
+    ci = Ci()
+    for path in files.matching(_UNREAD):
+        ci.note_unread(path, "there is no reader for its format")
+    github.read(ci, files, target)
+    gitlab.read(ci, files)
+    return ci
