@@ -74,6 +74,11 @@ class Confinement:
     briefing = ""
 
     @property
+    def shows_worker(self) -> bool:
+        """Whether commands can run this Python and these modules. A container may lack them."""
+        return True
+
+    @property
     def is_sealed(self) -> bool:
         """Whether commands are known to reach no server of this machine."""
         return False

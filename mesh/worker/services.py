@@ -21,7 +21,7 @@ from typing import Final
 
 from attrs import frozen
 
-from mesh.worker.confinement import is_confined
+from mesh.worker.confinement import current, is_confined
 from mesh.worker.watchdog import Watchdog, delete_folder
 
 #: The ports of one run. The port after them stays bound, which reserves them.
@@ -35,6 +35,7 @@ _PORT: Final = re.compile(r"\$MESH_PORT\b|\$\{MESH_PORT\}")
 #: The script is in a variable, since other users can read a command line.
 SCRIPT: Final = "MESH_RUN_SCRIPT"
 PREFIX: Final = ("/bin/sh", "-c", f'eval "${SCRIPT}"; unset {SCRIPT}; exec "$@"', "sh")
+REAPER: Final = (sys.executable, "-IS", str(Path(__file__).with_name("reaper.py")))
 #: The output goes to a file, since services go on writing, and an agent's output is parsed.
 _START: Final = """
 TMPDIR=$(mktemp -d "${{TMPDIR:-/tmp}}/XXXXXX") || exit
@@ -95,13 +96,9 @@ class Services:
                 folder.mkdir(0o700)
                 resources.callback(delete_folder, folder)
                 environment["TMPDIR"] = str(folder)
-                if sys.platform == "linux":
-                    argv = (
-                        sys.executable,
-                        "-IS",
-                        str(Path(__file__).with_name("reaper.py")),
-                        *argv,
-                    )
+            # A sandbox kills all that is left when its command exits, so the reaper runs inside it.
+            if self.start and sys.platform == "linux" and current().shows_worker:
+                argv = (*REAPER, *argv)
             yield argv, environment
 
     def failure_in(self, output: str) -> str | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from random import Random
 
-from mesh.worker.services import _FAILED, PREFIX, SCRIPT
+from mesh.worker.services import _FAILED, PREFIX, REAPER, SCRIPT
 
 _START = "database/start"
 
@@ -42,4 +42,7 @@ class Services:
 
 def unwrapped(argv):
     """Return a command without the script that starts its services."""
-    return argv[len(PREFIX) :] if tuple(argv[: len(PREFIX)]) == PREFIX else argv
+    for prefix in (REAPER, PREFIX):
+        if tuple(argv[: len(prefix)]) == prefix:
+            argv = argv[len(prefix) :]
+    return argv

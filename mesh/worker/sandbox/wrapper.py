@@ -37,6 +37,10 @@ class Wrapper(Sandbox):
     def is_tested(self) -> bool:
         return False
 
+    @property
+    def shows_worker(self) -> bool:
+        return self.is_tested
+
     def failure(self, output: str) -> Precondition:
         return Precondition(
             f"the command of --wrap could not run a test command: {output}",

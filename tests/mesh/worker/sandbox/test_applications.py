@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from mesh.core.errors import Unavailable
 from mesh.observe.process_tree import ProcessTree
 from mesh.observe.processes import identity
 from mesh.worker.project.file import PATH, parse
@@ -182,3 +183,21 @@ def test_programs_start_as_their_installers_link_them(site, tool):
     assert shell.run("cat $TMPDIR/said; tool", folder, starts=True).output == "agent\ntool\n"
     assert shell.run([f"{site.home}/.local/bin/agent"], folder).output == "agent\n"
     assert shell.run("test -d $npm_config_store_dir && echo $A", folder).output == "1\n"
+
+
+@pytest.mark.parametrize("tool", ["bubblewrap", "srt"])
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_a_confined_service_gets_the_time_to_shut_down(site, tool, is_stopped):
+    site.use(tool)
+    shell, folder = site.confine(), site.worktree()
+    ending = 'trap "" TERM; sleep 0.5; rm server.pid; exit'
+    server = f"(trap '{ending}' TERM; touch server.pid; while :; do sleep 1; done) &"
+    shell.services = Services(f"{server} until test -e server.pid; do sleep 0.1; done")
+    if is_stopped:
+        shell.listener = lambda _: shell.stopping.set()
+        with pytest.raises(Unavailable):
+            shell.run("ls server.pid; sleep 600", folder, starts=True)
+    else:
+        run = shell.run("ls server.pid; exit 3", folder, starts=True)
+        assert (run.code, run.output) == (3, "server.pid\n")
+    assert not (folder / "server.pid").exists()
