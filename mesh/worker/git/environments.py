@@ -1,9 +1,9 @@
 """
-Installing once: when a worktree of a set-up clone may have what `setup` left in another.
+Installing once: when an agent in a set-up clone may have what `setup` left in a check's worktree.
 
-An environment is saved only from a check's worktree, between its set-up and its check, so it
-follows from a commit alone. A worktree of the same tree gets it instead of a set-up. Any other
-starts from the environment of the target, and runs `setup` over it.
+A check never gets a kept environment, since nothing tells an installed file from a generated one.
+Its own is saved between its set-up and its check, and so follows from a commit alone. An agent on
+the same tree gets that instead of a set-up. Any other runs `setup` over the target's environment.
 """
 
 from __future__ import annotations
@@ -47,10 +47,17 @@ _BY_PATH: Final = re.compile(r"\b(poetry|pipenv|hatch|pdm|conda|mamba)\b")
 class Use(Enum):
     """What a worktree is prepared for."""
 
+    #: A check or gate.
     CHECK = auto()
-    #: A reviewer or judge. Its set-up has the checks' cache.
+    #: A check of a tree that will never land, whose environment nobody needs.
+    EXPERIMENT = auto()
+    #: A reviewer, a judge or the hook for a task's branch. Its set-up has the checks' cache.
     READER = auto()
     TASK = auto()
+
+    @property
+    def gives_verdict(self) -> bool:
+        return self in {Use.CHECK, Use.EXPERIMENT}
 
 
 @define
@@ -63,7 +70,7 @@ class Environment:
     inputs: object
     #: The paths that `restore` has filled.
     restored: list[str] = field(factory=list)
-    #: When the first of the set-ups ran that have built on each other.
+    #: When these dependencies were first installed.
     _born_s: float = field(factory=time.time)
 
     @property
@@ -81,10 +88,6 @@ class Environment:
         return InstalledFiles(self.worktree.repository.state / STORE, self.worktree.folder)
 
     @property
-    def _pool(self) -> str:
-        return "check" if self.use is Use.CHECK else "agent"
-
-    @property
     def _warm(self) -> Path:
         """Exists once the tasks' cache has what this set-up downloads, such as a browser."""
         return self._files.store / f"warm-{self._born_s}"
@@ -95,20 +98,17 @@ class Environment:
 
     def restore(self) -> bool:
         """Give the worktree a kept environment, if one fits; return whether that is complete."""
+        assert not self.use.gives_verdict
         repository, folder = self.worktree.repository, self.worktree.folder
-        own = repository.tree_of(self.worktree.head())
-        tree = next((tree for tree in self._trees(own) if self._path(tree).exists()), None)
-        if tree is None or not (kept := read(self._path(tree))):
+        if (found := self._nearest()) is None:
             return False
-        changed = repository.changed_files(tree, own)
-        if not self._fits(kept, changed):
-            return False
+        tree, kept, changed = found
         self.restored, self._born_s = kept["tops"], kept["born_s"]
         try:
             with repository.lock(STORE):
                 os.utime(self._path(tree))
                 entries = {name: Entry(*entry) for name, entry in kept["entries"].items()}
-                self._files.restore(self.restored, entries, self._pool)
+                self._files.restore(self.restored, entries)
             # A build tool must find them newer than what was built without them.
             for name in changed:
                 os.utime(folder / name, follow_symlinks=False)
@@ -116,7 +116,17 @@ class Environment:
             self.discard()
             return False
         # Unconfined, a set-up may also install elsewhere, where another has run since.
-        return tree == own and is_confined() and (self.use is not Use.TASK or self._warm.exists())
+        return not changed and is_confined() and (self.use is not Use.TASK or self._warm.exists())
+
+    def _nearest(self) -> tuple[str, dict[str, Any], list[str]] | None:
+        """Return a tree whose environment fits, that environment, and the files that differ."""
+        repository = self.worktree.repository
+        own = repository.tree_of(self.worktree.head())
+        tree = next((tree for tree in self._trees(own) if self._path(tree).exists()), None)
+        if tree is None or not (kept := read(self._path(tree))):
+            return None
+        changed = repository.changed_files(tree, own)
+        return (tree, kept, changed) if self._fits(kept, changed) else None
 
     def discard(self) -> None:
         for path in (self.worktree.folder / top for top in self.restored):
@@ -143,11 +153,13 @@ class Environment:
             tops = [t for t in tops if not any(name.startswith(f"{t}/") for name in SETTINGS)]
             path = self._path(repository.tree_of(worktree.head()))
             if set(tops) - set(copies):
+                if found := self._nearest():
+                    self._born_s = found[1]["born_s"]
                 with repository.lock(STORE):
                     self._save(path, tops)
 
     def _save(self, path: Path, tops: list[str]) -> None:
-        folder, entries = self.worktree.folder, self._files.save(tops, self._pool)
+        folder, entries = self.worktree.folder, self._files.save(tops)
         has_own = any(name.endswith("/pyvenv.cfg") for name in entries)
         is_movable = is_plain(folder) and (has_own or not _BY_PATH.search(self.setup))
         is_movable = is_movable and all(entry.is_movable for entry in entries.values())

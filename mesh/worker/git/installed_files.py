@@ -1,9 +1,9 @@
 """
-A store of the files that `setup` has installed, from which worktrees get copies of their own.
+A store of the files that `setup` has installed, from which agents get copies of their own.
 
 No command can write the store. To save copying, the files of a removed worktree go to the next one.
-Of those, a file stays only if its inode has not changed since this module wrote or read it, which
-no command can feign; everything else is deleted.
+Of those, a file stays only if its inode has not changed since this module wrote it, which no
+command can feign; everything else is deleted.
 """
 
 from __future__ import annotations
@@ -58,21 +58,15 @@ class InstalledFiles:
     def _lent(self) -> Path:
         return self.store / f"lent-{digest(self.folder)}"
 
-    def save(self, tops: list[str], pool: str) -> dict[str, Entry]:
+    def save(self, tops: list[str]) -> dict[str, Entry]:
         """Store the paths *tops* with all below them; return the entries, folders first."""
-        known, entries = read(self._lent / "record").get("files", {}), {}
         (self.store / "files").mkdir(parents=True, exist_ok=True)
         stored = set(os.listdir(self.store / "files"))  # noqa: PTH208 - there are many
-        for name, status in self._walk(tops):
-            inode, entry = known.get(name, (None, None))
-            is_known = inode == _inode(status) and Entry(*entry).content in stored
-            entries[name] = Entry(*entry) if is_known else self._save(name, status)
-        self._record(tops, entries, pool)
-        return entries
+        return {name: self._save(name, status, stored) for name, status in self._walk(tops)}
 
-    def restore(self, tops: list[str], entries: Mapping[str, Entry], pool: str) -> None:
-        """Make *tops* hold exactly *entries*, with the help of used files of the same *pool*."""
-        known, present = self._take_used(tops, pool), set()
+    def restore(self, tops: list[str], entries: Mapping[str, Entry]) -> None:
+        """Make *tops* hold exactly *entries*, with the help of a removed worktree's files."""
+        known, present = self._take_used(tops), set()
         for name, status in self._walk(tops):
             path, wanted = f"{self.folder}/{name}", entries.get(name, Entry(0))
             inode, entry = known.get(name, (None, None))
@@ -90,7 +84,7 @@ class InstalledFiles:
         for name, entry in entries.items():
             if name not in present:
                 self._write(self.folder / name, entry)
-        self._record(tops, entries, pool)
+        self._record(tops, entries)
 
     def reclaim(self, removed: Path) -> None:
         """Take the files out of *removed*, which the worktree was until now. Raises nothing."""
@@ -99,12 +93,12 @@ class InstalledFiles:
                 for top in record["tops"]:
                     if os.path.realpath(removed / top) == str(removed / top):
                         (removed / top).rename(self._lent / digest(top))
-                self._lent.rename(self.store / f"used-{record['pool']}-{digest(self.folder)}")
+                self._lent.rename(self.store / f"used-{digest(self.folder)}")
         delete_folder(self._lent)
 
-    def _take_used(self, tops: list[str], pool: str) -> Mapping[str, Any]:
+    def _take_used(self, tops: list[str]) -> Mapping[str, Any]:
         delete_folder(self._lent)
-        for used in self.store.glob(f"used-{pool}-*"):
+        for used in self.store.glob("used-*"):
             used.rename(self._lent)
             for top in tops:
                 with suppress(OSError):
@@ -112,11 +106,11 @@ class InstalledFiles:
             return dict(read(self._lent / "record").get("files", {}))
         return {}
 
-    def _record(self, tops: list[str], entries: Mapping[str, Entry], pool: str) -> None:
+    def _record(self, tops: list[str], entries: Mapping[str, Entry]) -> None:
         files = {n: (_inode(os.lstat(f"{self.folder}/{n}")), e) for n, e in entries.items()}
         delete_folder(self._lent)
         self._lent.mkdir()
-        (self._lent / "record").write_text(json.dumps({"pool": pool, "tops": tops, "files": files}))
+        (self._lent / "record").write_text(json.dumps({"tops": tops, "files": files}))
 
     def _walk(self, names: Iterable[str]) -> Iterator[tuple[str, os.stat_result]]:
         """Yield each path before those below it. The caller may delete it."""
@@ -128,7 +122,7 @@ class InstalledFiles:
                 if stat.S_ISDIR(status.st_mode):
                     todo += (f"{name}/{child}" for child in os.listdir(path))  # noqa: PTH208
 
-    def _save(self, name: str, status: os.stat_result) -> Entry:
+    def _save(self, name: str, status: os.stat_result, stored: set[str]) -> Entry:
         path, mode = self.folder / name, status.st_mode
         if stat.S_ISDIR(mode):
             return Entry(mode | stat.S_IRWXU)
@@ -143,13 +137,13 @@ class InstalledFiles:
             if status.st_size
             else nullcontext(b"") as data,
         ):
-            stored = self.store / "files" / hashlib.sha256(data).hexdigest()
-            if not stored.exists():
-                (draft := stored.with_name("draft")).write_bytes(data)
-                draft.rename(stored)
+            if (content := hashlib.sha256(data).hexdigest()) not in stored:
+                (draft := self.store / "files" / "draft").write_bytes(data)
+                draft.rename(draft.with_name(content))
+                stored.add(content)
             # Python corrects the path in its bytecode when it loads that.
             paths = ("", True) if name.endswith(".pyc") else self._paths_in(data)
-        return Entry(mode, stored.name, status.st_mtime_ns, *paths)
+        return Entry(mode, content, status.st_mtime_ns, *paths)
 
     def _paths_in(self, data: bytes | mmap.mmap) -> tuple[str, bool]:
         is_private = any(data.find(part) >= 0 for part in _PRIVATE)

@@ -21,6 +21,7 @@ from attrs import define, evolve, field
 from mesh.core.errors import Unavailable
 from mesh.core.excerpts import last_lines
 from mesh.worker.git import configured_hooks, hooks, local_files
+from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.process import GIT
 from mesh.worker.git.repository import Repository
@@ -72,7 +73,7 @@ class PrePush:
             result = None
             if worktree is None:
                 worktree = resources.enter_context(throwaway(self.repository, commit))
-                result = prepare(worktree, shell, self.setup)
+                result = prepare(worktree, shell, self.setup, Use.READER)
             step = "the set-up for the pre-push hook" if result else "the pre-push hook"
             if result is None:
                 local_files.copy_for_hooks(worktree, folder)

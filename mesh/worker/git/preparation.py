@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from mesh.worker.git import copies, local_files
+from mesh.worker.git import copies, local_files, path_caches
 from mesh.worker.git.environments import Environment, Use
 from mesh.worker.git.process import GitError
 from mesh.worker.git.repository import Repository
@@ -33,7 +33,8 @@ def prepare(
     """
     Add the submodules and the files of `copy`, and run *setup*; return the step that failed.
 
-    A worktree that holds just its commit *may_reuse* a kept environment.
+    A worktree that holds just its commit *may_reuse* a kept environment, unless its *use* gives a
+    verdict.
     """
     try:
         worktree.update_submodules()
@@ -44,12 +45,14 @@ def prepare(
     local_files.spare_tracked_values(worktree.repository, shell.services.variables)
     # A task has them already, hidden from git.
     copies.copy_into(worktree, [] if use is Use.TASK else names)
+    if use.gives_verdict and worktree.repository.is_set_up:
+        path_caches.forget(worktree)
     if not setup:
         return None
     versions = [(name, (worktree.repository.top / name).stat().st_ctime_ns) for name in names]
     environment = Environment(worktree, use, setup, (versions, shell.services.variables))
     is_kept = environment.is_possible
-    if is_kept and may_reuse:
+    if is_kept and may_reuse and not use.gives_verdict:
         if environment.restore():
             return None
         if environment.restored and not shell.run(setup, worktree.folder).has_failed:

@@ -12,6 +12,7 @@ from attrs import define, evolve
 from mesh.worker import own_code
 from mesh.worker.git import pre_push, spares
 from mesh.worker.git.answers import content
+from mesh.worker.git.environments import Use
 from mesh.worker.git.installed_files import digest
 from mesh.worker.git.leftovers import CHECK_SHELF, checks_stem
 from mesh.worker.git.merge_tree import merged_tree
@@ -85,17 +86,15 @@ class Merger:
             git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
         return evolve(repository, git=git).commit_tree(tree, parents, message, must_sign=True)
 
-    def run_check(self, commit: str, *, is_cold: bool = False) -> ShellResult:
+    def run_check(self, commit: str, use: Use = Use.CHECK) -> ShellResult:
         """
         Run the check on a clean checkout of *commit*; return the last step, or a failed one.
-
-        A run that *is_cold* uses no kept environment.
 
         Raises LanderFailed instead if it failed on a machine that is in trouble, and
         ChecksCheckout if it has tested the user's checkout.
         """
         assert self.check is not None
-        if (run := self.prepare(commit, is_cold=is_cold)) is None:
+        if (run := self.prepare(commit, use)) is None:
             with own_code.watched(self.check, self.worktree.repository.top) as variables:
                 run = self.shell.run(
                     self.check, self.worktree.folder, further=variables, starts=True
@@ -140,15 +139,14 @@ class Merger:
         with suppress(OSError):
             self.worktree.folder.parent.rmdir()
 
-    def prepare(self, commit: str, *, is_cold: bool = False) -> ShellResult | None:
+    def prepare(self, commit: str, use: Use = Use.CHECK) -> ShellResult | None:
         """Make the worktree ready for a check of *commit*; return the step that failed, if any."""
         # What was kept may be the cause of a failure.
-        is_suspect = self.outcomes(commit).failed_last
-        if is_suspect and self.keep:
+        if self.keep and self.outcomes(commit).failed_last:
             self.worktree.remove()
         self._switch(commit, is_clean=True)
         self._prepared = self.tree_of(commit)
-        return prepare(self.worktree, self.shell, self.setup, may_reuse=not (is_cold or is_suspect))
+        return prepare(self.worktree, self.shell, self.setup, use)
 
     def _switch(self, commit: str, *, is_clean: bool = False) -> None:
         """Check out *commit* without untracked files; if *is_clean*, without ignored ones too."""

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from mesh.worker import confinement, outside
-from mesh.worker.git import copies, environments
+from mesh.worker.git import copies, environments, path_caches
 from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.repository import Repository
@@ -40,7 +40,10 @@ class Installer:
         script = f"git checkout -q origin/main; {script}; git add .; git commit -qm work"
         return sh(self.repository.top, f"{script}; git rev-parse HEAD")
 
-    def run(self, script="true", commit="origin/main", use=Use.CHECK):
+    def check(self, script="true", commit="origin/main"):
+        return self.run(script, commit, Use.CHECK)
+
+    def run(self, script="true", commit="origin/main", use=Use.READER):
         self.log.write_text("")
         with throwaway(self.repository, commit) as worktree:
             assert prepare(worktree, self.shell, self.setup, use) is None
@@ -54,55 +57,92 @@ def installer(origin, monkeypatch):
         yield Installer(set_up(origin), shell)
 
 
-def test_a_set_up_is_skipped_only_for_the_same_tree(installer):
+def test_a_check_always_starts_from_nothing(installer):
+    commits = "origin/main", "origin/main", installer.commit("touch new")
+    assert [installer.check(commit=commit) for commit in commits] == [["cold"]] * 3
+
+
+@pytest.mark.parametrize(
+    ("setup", "check"),
+    [
+        ("test -e db.cache || cp shared db.cache", "grep start db.cache"),
+        ("mkdir -p node_modules; touch node_modules/$(cat shared).cache", "ls */start.cache"),
+    ],
+    ids=["database", "generated"],
+)
+def test_work_that_passes_only_over_an_earlier_set_up_is_returned(worker, origin, setup, check):
+    set_up(origin)
+    one = worker(branch="main", setup=setup, check=check)
+    for title, script in (("Good", "touch made"), ("Broken", "echo renamed > shared")):
+        one.do(one.client.new(title), script)
+        one.land()
+    assert (landed_titles(origin), one.lander.counts["returned"]) == (["Good"], 1)
+
+
+def test_a_check_gets_nothing_that_a_tool_has_kept_for_its_path(installer, tmp_path, monkeypatch):
+    """Poetry keeps a dependency that was removed, and uv an old build (astral-sh/uv 13685)."""
+    monkeypatch.setenv("POETRY_VIRTUALENVS_PATH", str(tmp_path))
+    commit = installer.commit("mkdir api; touch api/pyproject.toml")
+    with throwaway(installer.repository, commit) as worktree:
+        manifest = worktree.folder / "api/pyproject.toml"
+        ids = map(path_caches._id_of, (manifest.parent, installer.repository.top / "api"))
+        own, users = (tmp_path / f"api-{it}-py3.11" for it in ids)
+        sh(tmp_path, f"mkdir {own} {users}")
+        before = manifest.stat()
+        prepare(worktree, installer.shell, None)
+        assert (own.exists(), users.exists()) == (False, True)
+        assert manifest.stat().st_ctime_ns > before.st_ctime_ns
+
+
+def test_an_agents_set_up_is_skipped_only_for_the_same_tree(installer):
     is_own = "test $(cat env.cache/path) = $PWD; test $(readlink env.cache/link) = $PWD"
-    assert (installer.run(), installer.run(is_own)) == (["cold"], [])
+    assert (installer.check(), installer.run(is_own)) == (["cold"], [])
     assert installer.run(is_own, installer.commit("touch new")) == ["over"]
     # The first one fills the tasks' own cache.
     assert [installer.run(is_own, use=Use.TASK) for _ in range(2)] == [["over"], []]
+    installer.check(commit=(later := installer.commit("touch later")))
+    assert installer.run(is_own, later, Use.TASK) == []
 
 
 @pytest.mark.parametrize("use", [Use.CHECK, Use.READER])
 def test_nothing_that_a_command_wrote_reaches_the_next_worktree(installer, use):
-    installer.run()
+    installer.check()
     hidden = "cd env.cache; cp -p lib planted; echo 2 > lib; touch -r planted lib; rm path"
     installer.run(f"{hidden}; mkdir path", use=use)
-    for later in (use, Use.CHECK):
-        seen = installer.run("cd env.cache; cat lib; ls -p", use=later)
-        assert seen == ["1", "lib", "link", "path"]
+    assert installer.run("cd env.cache; cat lib; ls -p") == ["1", "lib", "link", "path"]
 
 
-def test_the_set_up_of_work_that_has_not_landed_reaches_no_other_check(installer):
-    installer.run()
+def test_the_set_up_of_work_that_has_not_landed_reaches_no_other_work(installer):
+    installer.check()
     other = installer.commit("echo 'echo 2 > env.cache/lib' > hook2; ln -s hook2 hook")
-    assert installer.run("cat env.cache/lib", other)[-1] == "2"
+    assert installer.check("cat env.cache/lib", other)[-1] == "2"
     assert installer.run("cat env.cache/lib", installer.commit("touch new")) == ["over", "1"]
 
 
 @pytest.mark.full
 @pytest.mark.parametrize("change", ["touch requirements.txt", "touch uv.lock", "rm shared"])
 def test_a_change_that_may_leave_something_stale_starts_from_nothing(installer, change):
-    installer.run()
+    installer.check()
     assert installer.run(commit=installer.commit(change)) == ["cold"]
 
 
 @pytest.mark.full
 def test_a_set_up_that_cannot_be_repeated_or_moved_starts_from_nothing(installer):
     installer.setup += "; mkdir once.cache"
-    installer.run()
+    installer.check()
     assert installer.run(commit=installer.commit("touch new")) == ["over", "cold"]
     installer.setup += r"; printf '\0%s' $PWD > binary.cache"
-    assert (installer.run(), installer.run()) == (["cold"], ["cold"])
+    assert (installer.check(), installer.run()) == (["cold"], ["cold"])
 
 
 @pytest.mark.full
 def test_a_damaged_store_costs_only_a_set_up_and_old_files_are_deleted(installer, monkeypatch):
     monkeypatch.setattr(environments, "KEPT_MAX", 1)
     store = installer.repository.state / "environments"
-    installer.run()
-    sh(store, "rm -r used-* files/*")
+    installer.check()
+    sh(store, "rm files/*")
     assert installer.run("cat env.cache/lib") == ["cold", "1"]
-    installer.run(commit=installer.commit("rm shared"))
+    installer.check(commit=installer.commit("rm shared"))
     assert sh(store, "ls -d tree-* files/* | wc -l") == "3"
 
 
@@ -116,7 +156,7 @@ def test_a_kept_virtual_environment_runs_its_own_worktrees_code(installer):
         "chmod +x tool.cache"
     )
     installer.setup = installer.setup.replace("echo 1 > env.cache/lib; ", "")
-    assert [installer.run("test $(./tool.cache) = $PWD") for _ in range(2)] == [["cold"], []]
+    assert [installer.check(), installer.run("test $(./tool.cache) = $PWD")] == [["cold"], []]
 
 
 def test_copy_takes_folders_and_patterns_always_from_the_checkout(worker, origin):
