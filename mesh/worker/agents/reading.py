@@ -14,7 +14,7 @@ from mesh.core.errors import LocalError
 from mesh.worker.agents.jobs import Job
 from mesh.worker.agents.models import Purpose
 from mesh.worker.clock import SYSTEM, Clock
-from mesh.worker.git import leftovers
+from mesh.worker.git import leftovers, local_files
 from mesh.worker.git.environments import Use
 from mesh.worker.git.preparation import prepare, temporary_folder, throwaway
 from mesh.worker.git.repository import Repository
@@ -52,6 +52,7 @@ class ReadingCheckout:
                 folder = resources.enter_context(temporary_folder("mesh-", purpose.key))
             else:
                 folder = resources.enter_context(throwaway(repository, commit, purpose.key)).folder
+                local_files.spare_tracked_values(repository, ())
             return cls(folder, job, purpose, resources.pop_all())
 
     @classmethod

@@ -250,3 +250,14 @@ def test_only_a_trusted_authors_issue_is_worked_reviewed_and_merged(shop, stand_
         shop.until(lambda: "owner" in [it["title"] for it in shop.ok("list", "--stage", "done")])
     assert shop.runs() == ["work owner", "review Check: owner"]
     assert {task["title"] for task in shop.ok("list", "--kind", "task")} >= {"stranger"}
+
+
+@pytest.mark.full
+def test_a_default_password_that_the_repository_tracks_garbles_no_plan(shop, monkeypatch):
+    shop.site.sh(f"echo 'image: postgres' > compose.yml; {PUSH}")
+    monkeypatch.setenv("PGPASSWORD", "postgres")
+    shop.set_up(agent=f"plan() {{ {proposing('postgres.py')}; }}")
+    goal = shop.new("Keep the orders", "--breakdown")
+    shop.work()
+    [subtask] = shop.ok("list", "--under", goal, "--kind", "task")
+    assert subtask["title"] == "postgres.py"
