@@ -88,6 +88,7 @@ test-full: $(READY)
 # TESTS has paths and options for pytest. CHANGED=1 leaves out what the two tiers above run anyway.
 test-released: $(READY)
 	$(BIN)/python -m tests.released.suite $(if $(CHANGED),--changed) -n $(JOBS) --maxprocesses=8 $(TESTS)
+	$(if $(CHANGED)$(TESTS),,$(PYTEST) -m full tests/released/test_scripts.py)
 
 lint: $(READY)
 	$(BIN)/ruff format --check .

@@ -33,6 +33,8 @@ RELEASE, *_, LATEST = COMMITS
 SINCE_0_2 = tuple(COMMITS)[1:]
 #: The releases that have receipts, goals and services of workers.
 SINCE_0_3 = tuple(COMMITS)[2:]
+#: The releases that have `mesh setup` for a clone.
+SINCE_0_4 = tuple(COMMITS)[3:]
 
 
 @functools.cache
