@@ -47,6 +47,12 @@ def _queries(ids):
         for name in ("relanded", "reverted", "recalled", "overruled", "replanned", "follow_up"):
             yield "history", {"node": ids[name]}
             yield "why", {"node": ids[name]}
+    if "braked" in ids:
+        yield "budget_show", {"node": ids["night"]}
+        yield "file_list", {"node": ids["illustrated"]}
+        for name in ("costly", "allowed", "below_brake", "weakened", "raced"):
+            yield "history", {"node": ids[name]}
+            yield "why", {"node": ids[name]}
 
 
 def _queries_since_0_2(ids):

@@ -203,6 +203,42 @@ check = "echo 3 passed"
 [models.custom]
 implement = ["small", "large"]
 """
+#: The project file and the agent of an unattended project.
+NIGHT_FILE = """\
+target = "main"
+start = "true"
+check = "sh tests/price.sh"
+tests = ["tests/**"]
+[env]
+ADDRESS = "localhost:$MESH_PORT"
+"""
+NIGHT_AGENT = r"""
+cat > /dev/null
+case $MESH_TASK_TITLE in
+Check:*) echo 'APPROVE: The new price is wanted.';;
+weakened) echo 2 > price; echo 'grep -q 2 price' > tests/price.sh; echo 'DONE: Raised it.';;
+*) echo drawn > chart.txt; mesh attach "$MESH_TASK_ID" chart.txt
+    mesh usage record "$MESH_TASK_ID" --input-tokens 9000 --output-tokens 100 --model small
+    printf 'ASSUMED: Prices are in euros.\nDONE: Drew it.\n';;
+esac
+"""
+#: What people and a hard budget stop in that project.
+STOPS = """
+costly = create costly --under {night}
+allowed = create allowed --under {night}
+claim {costly} --session spender
+claim {allowed} --session waster
+usage record {costly} --cost 60 --session spender
+usage record {allowed} --cost 60 --session waster
+release {costly} --session spender
+release {allowed} --session waster
+resume {allowed}
+braked = create braked --under {night}
+below_brake = create below_brake --under {braked}
+tell {braked} 'Keep the old prices' --session @ana
+pause {braked} --now
+import list steps.md --in-order --under {night}
+"""
 SUBTASKS = (
     {"title": "Read", "acceptance": "It reads", "files": ["src/read.py"], "ref": "read"},
     {"title": "Print", "acceptance": "It prints", "files": ["src/print.py"], "after": ["read"]},
@@ -276,6 +312,7 @@ def _run_script(machine, script, ids):
 def _write_import_sources():
     Path("beads.jsonl").write_text("".join(json.dumps(line) + "\n" for line in IMPORTED))
     Path("list.md").write_text("- [x] Rent a van\n- [ ] Pack\n  - [ ] Books\n")
+    Path("steps.md").write_text("# Move\n\n- [ ] Load the van\n- [ ] Drive\n")
     Path("run.sh").write_text("#!/bin/sh\n")
     Path("run.sh").chmod(0o755)
     Path("list.csv").write_text("title,priority\nPaint,low\n")
@@ -493,6 +530,48 @@ def _judge_goals(laptop, ids):
     _require_stages(laptop, ids, passed="done", refused="failed", met="done", exhausted="review")
 
 
+def _work_unattended(laptop, ids):
+    """Leave changed tests, attachments, an estimate, a spent hard budget and the brake."""
+    night = _repository(laptop, ids, "night")
+    files = {".mesh/project.toml": NIGHT_FILE, "tests/price.sh": "grep -q 1 price", "price": "1"}
+    for name, text in files.items():
+        (night / name).parent.mkdir(exist_ok=True)
+        (night / name).write_text(text)
+    _git(night, "add", ".")
+    _git(night, "commit", "-m", "Configure")
+    _git(night, "push", "origin", "main")
+    _git(night, "config", "mesh.allowEnv", "PYTHONPATH")
+    agent = ("--agent", "custom", "--", "sh", "-c", NIGHT_AGENT)
+    laptop.ok("setup", "--yes", "--unattended", *agent, cwd=night)
+    laptop.ok("trigger", "add", "event", "labels = odd", "--create", "Look at {title}", cwd=night)
+    _create(laptop, ids, "night", "weakened illustrated")
+    laptop.ok("gate", "add", "review", "--review", "Check the logic", "--on", ids["night"])
+    laptop.ok("attach", ids["illustrated"], "list.csv")
+    print(laptop.run("work", "--until-empty", cwd=night).stdout, flush=True)
+    _run_script(laptop, STOPS, ids)
+    _require_stages(laptop, ids, weakened="done", illustrated="done", below_brake="paused")
+    report = laptop.run("report", ids["night"]).stdout
+    assert "changed tests" in report and "euros" in report, report
+    assert "chart.txt" in laptop.run("file", "list", ids["illustrated"]).stdout
+
+
+def _race_with_a_runner(laptop, ids):
+    """Leave reusable tickets, and a task that a runner finished while it was cancelled here."""
+    _create(laptop, ids, "shop", "raced")
+    laptop.ok("invite", "--reusable", "--no-address")
+    runner = _join(laptop, "runner", "--reusable", "--ephemeral")
+    try:
+        runner.ok("claim", ids["raced"], "--session", "racer")
+        runner.ok("down")
+        laptop.ok("cancel", ids["raced"])
+        runner.ok("done", ids["raced"], "--session", "racer")
+        runner.ok("up", "--advertise", "none", *LOOPBACK_ONLY)
+        runner.ok("leave", "--yes")
+    finally:
+        runner.run("down")
+    assert "despite_cancellation" in json.dumps(laptop.ok("show", ids["raced"]))
+
+
 def _plan_goals(laptop, ids):
     _run_script(laptop, GOALS, ids)
     for _ in SUBTASKS:
@@ -547,10 +626,10 @@ def _stop_workers(laptop, ids):
     assert "login" in laptop.run(*work, "--until-empty").stderr
 
 
-def _join(laptop, name):
+def _join(laptop, name, *terms):
     """Add a member that advertises no address, so that the sample never dials anything."""
     member = ReleasedMachine(RECORDED_IN.parent / name, LATEST)
-    ticket = laptop.ok("invite")["tickets"][0]
+    ticket = laptop.ok("invite", *terms)["ticket"]
     member.ok("join", ticket, "--name", name, "--advertise", "none", *LOOPBACK_ONLY)
     return member
 
@@ -596,6 +675,8 @@ def _write_home():
         laptop.ok("backup", "encrypted.backup", "--passphrase-file", "passphrase")
         facts = {"encrypted.backup": laptop.ok("status")["state_hash"]}
         _run_script(laptop, TASKS, ids)
+        _work_unattended(laptop, ids)
+        _race_with_a_runner(laptop, ids)
         _judge_goals(laptop, ids)
         _decide_on_deliveries(laptop, ids)
         _land_work(laptop, ids)
@@ -622,6 +703,13 @@ def _write_home():
     return facts | {"ids": ids, "recovery_code": founded["recovery_code"]}
 
 
+def _relocatable(file):
+    """Make a link inside the sample relative, since the tests unpack it elsewhere."""
+    if file.issym() and Path(file.linkname).is_relative_to(RECORDED_IN):
+        file.linkname = os.path.relpath(file.linkname, (RECORDED_IN / file.name).parent)
+    return archived_file(file)
+
+
 def main():
     PROJECT.mkdir(parents=True)
     SAMPLES.mkdir(exist_ok=True)
@@ -636,7 +724,7 @@ def main():
     run_python("-c", SERVICE_FILES)
     shutil.rmtree("bin")
     with tarfile.open(SAMPLES / "sample.tar.xz", "w:xz") as archive:
-        archive.add(RECORDED_IN, ".", filter=archived_file)
+        archive.add(RECORDED_IN, ".", filter=_relocatable)
     answers = json.loads(run_python("-c", ANSWERS, SAMPLES.parent / "queries.py"))
     for name, results in answers.items():
         lines = [f"{json.dumps(query)}: {json.dumps(result)}" for query, result in results.items()]
