@@ -137,7 +137,8 @@ def has_own_default(store: Store, token: Token, operation: Operation) -> bool:
 def check_writes(context: Context, token: AttemptToken, writes: Sequence[Write]) -> None:
     """Raise Denied unless a confined command may make these writes."""
     store, operation = context.node.replica.store, context.operation
-    proposing = proposing_writes(store, token.task, writes) if token.task else []
+    author = context.node.node_key
+    proposing = proposing_writes(store, author, token.task, writes) if token.task else []
     for write in (write for write in writes if write not in proposing):
         item = write.parent if isinstance(write, Create) else write.node
         if operation == "comment" and _is_sibling(store, token, item):

@@ -28,6 +28,7 @@ _GUARDS: Final[tuple[str, ...]] = (
     "mesh.features.policy.transitions:check",
     "mesh.features.policy.authorship:check",
     "mesh.features.policy.edits:check",
+    "mesh.features.reporting.responses:check",
 )
 
 

@@ -40,6 +40,7 @@ from mesh.worknode.obstacles import (
 )
 from mesh.worknode.record import is_plain_output
 from mesh.worknode.stage import END_STAGES, Stage, stage_by_obstacle
+from mesh.worknode.stops import LANDING, OFFER, PAUSES, RULES, Activity, Barrier, Stop, barrier
 from mesh.worknode.store import Store
 from mesh.worknode.task import ORDER_BITS, Row, row_of
 from mesh.worknode.task_state import CANCELLED, COMPLETED, ENDED, FREE, STARTED, EntryOrder, Step
@@ -282,7 +283,7 @@ class Backlog:
         return (
             not self._is_in_tree(child)
             or not full.isdisjoint(ancestors_of(self.store, child))
-            or self._inherited(child, now_ms, ignore_dependants=True) is not None
+            or self.held_back(child, now_ms, ignore_dependants=True) is not None
         )
 
     def limit(self, node: WorknodeId) -> int | None:
@@ -479,8 +480,8 @@ class Backlog:
         return row is not None and row.parked is Stage.REVIEW
 
     def _parked_obstacle(self, node: WorknodeId, stage: Stage) -> Obstacle:
-        if stage is Stage.LANDING and (suspension := self.suspension(node)):
-            return suspension
+        if stage is Stage.LANDING and (stopped := self.barrier(node, LANDING)):
+            return landing_obstacle(node, stopped)
         reason, why = _PARKED[stage]
         if stage is Stage.REVIEW:
             delivery = history_of(self.store, node).current
@@ -489,20 +490,28 @@ class Backlog:
         below = self._open_below(node)
         return Obstacle(reason, f"{why}; its open subtasks:" if below else why, below)
 
-    def suspension(self, node: WorknodeId) -> Obstacle | None:
-        """Return why a delivery must not land for now: a pause, or a cancelled ancestor."""
+    def stops(self, node: WorknodeId) -> tuple[Stop, ...]:
+        """Return the stops that an item has itself."""
         self.refresh()
-        for item in (node, *ancestors_of(self.store, node)):
-            if (row := self.row(item)) is not None and (row.is_paused or row.status == CANCELLED):
-                state = "paused" if row.is_paused else CANCELLED
-                if item == node:
-                    return Obstacle(WaitReason.DELIVERED, f"does not land while it is {state}")
-                why = f"does not land while an ancestor is {state}"
-                return Obstacle(WaitReason.DELIVERED, why, (item,))
-        return None
+        row = self.row(node)
+        return () if row is None else row.stops
+
+    def barrier(self, node: WorknodeId, activity: Activity, *kinds: type[Stop]) -> Barrier | None:
+        """Return the nearest stop, of *kinds* if any are given, that bars *activity* for a task."""
+        self.refresh()
+        return self._barrier(node, activity, *kinds)
+
+    def _barrier(self, node: WorknodeId, activity: Activity, *kinds: type[Stop]) -> Barrier | None:
+        rows = ((item, self.row(item)) for item in (node, *ancestors_of(self.store, node)))
+        return barrier(((item, row.stops) for item, row in rows if row), activity, kinds or RULES)
 
     def held_back(
-        self, node: WorknodeId, now_ms: int, *, is_stacked: bool = False
+        self,
+        node: WorknodeId,
+        now_ms: int,
+        *,
+        is_stacked: bool = False,
+        ignore_dependants: bool = False,
     ) -> Obstacle | None:
         """
         Return why a task must not start yet, if it is paused or an ancestor blocks it.
@@ -510,26 +519,18 @@ class Backlog:
         An ancestor blocks the tasks below it while it is paused, cancelled, deferred or waiting for
         a dependency. Otherwise, returns None.
         """
-        row = self.row(node)
-        if row is not None and row.is_paused:
+        stopped = self._barrier(node, OFFER)
+        paused = stopped.item if stopped and isinstance(stopped.stop, PAUSES) else None
+        cancelled = stopped.item if stopped and stopped.rule.stage is Stage.CANCELLED else None
+        if paused == node:
             return Obstacle(WaitReason.PAUSED, "is paused")
-        return self._inherited(node, now_ms, is_stacked=is_stacked)
-
-    def _inherited(
-        self,
-        node: WorknodeId,
-        now_ms: int,
-        *,
-        ignore_dependants: bool = False,
-        is_stacked: bool = False,
-    ) -> Obstacle | None:
         for ancestor in ancestors_of(self.store, node):
             if (row := self.row(ancestor)) is None:
                 continue
             if obstacle := inherited_obstacle(
                 ancestor,
-                row.status,
-                is_paused=row.is_paused,
+                CANCELLED if ancestor == cancelled else row.status,
+                is_paused=ancestor == paused,
                 not_before_ms=row.not_before_ms,
                 now_ms=now_ms,
             ):
@@ -806,7 +807,7 @@ class Backlog:
 
     def _is_free(self, node: WorknodeId) -> bool:
         row = self._rows[node]
-        if row.status not in FREE or row.holder is not None or row.parked or row.is_paused:
+        if row.status not in FREE or row.holder is not None or row.parked or row.stops:
             return False
         if any(map(self._is_open, self._tasks_below.get(node, ()))):
             return False
@@ -846,6 +847,15 @@ class Backlog:
     def _is_open(self, node: WorknodeId) -> bool:
         row = self._rows.get(node)
         return row is not None and row.is_open and self._is_in_tree(node)
+
+
+def landing_obstacle(task: WorknodeId, stopped: Barrier) -> Obstacle:
+    """Say why a stop keeps the delivery of *task* from landing."""
+    state = "paused" if isinstance(stopped.stop, PAUSES) else stopped.rule.stage.value
+    if stopped.item == task:
+        return Obstacle(WaitReason.DELIVERED, f"does not land while it is {state}")
+    why = f"does not land while an ancestor is {state}"
+    return Obstacle(WaitReason.DELIVERED, why, (stopped.item,))
 
 
 def _unlink(edges: dict[WorknodeId, set[WorknodeId]], start: WorknodeId, end: WorknodeId) -> None:

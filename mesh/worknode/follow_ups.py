@@ -2,7 +2,7 @@
 Follow-ups as stored in the tree: work that a confined agent has discovered, and proposes.
 
 They are in a folder below the goal, so the goal's gates and budget cover them, and it does not wait
-for them. A proposed one has a pause that says so, which nodes of every version obey.
+for them. A proposed one has the stop `FollowUp`, which nodes of every version obey.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final
 
-from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
+from capability.ids import CLASS_SHARED, NodeKey, WorknodeId, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
+from mesh.worknode import stops
 from mesh.worknode.gates import lineage
 from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import Store
-from mesh.worknode.task import FOLLOW_UP, PAUSE
-from mesh.worknode.text import from_json
 
 #: The origin key of the folder. It is not valid UTF-8, so no `--key` can produce it.
 _KEY: Final = b"\xfffollow-ups"
@@ -58,15 +58,20 @@ def folder_writes(store: Store, finder: WorknodeId) -> list[Write]:
     ]
 
 
-def proposal_write(task: WorknodeId) -> Write:
-    return SetRegister(task, NS_PLAIN, PAUSE, from_json({"by_status": False, FOLLOW_UP: True}))
-
-
-def proposing_writes(store: Store, finder: WorknodeId, writes: Sequence[Write]) -> list[Write]:
+def proposing_writes(
+    store: Store, author: NodeKey, finder: WorknodeId, writes: Sequence[Write]
+) -> list[Write]:
     """Return those of *writes* that create a follow-up of *finder* and keep it from starting."""
     folder = folder_for(store, finder)
     creations = [w for w in writes if isinstance(w, Create) and w.parent == folder]
-    pauses = [w for w in writes if isinstance(w, SetRegister) and w == proposal_write(w.node)]
-    if len(creations) != 1 or len(pauses) != 1 or store.exists(pauses[0].node):
+    if len(creations) != 1 or creations[0].shared_key is None:
         return []
-    return [*folder_writes(store, finder), *creations, *pauses]
+    task = worknode_id(folder, CLASS_SHARED, creations[0].shared_key)
+    if store.exists(task):
+        return []
+    # A grant that is limited to certain fields writes only a part of the stop.
+    for may_append in (True, False):
+        stop = stops.put(HistoryWriter(store, author, task, may_append), stops.FollowUp())
+        if all(write in writes for write in stop):
+            return [*folder_writes(store, finder), *creations, *stop]
+    return []

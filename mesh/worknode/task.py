@@ -23,7 +23,6 @@ from crdt.classes import frozen
 from crdt.codec import Value
 from crdt.hlc import milliseconds
 from mesh.core.errors import UsageError
-from mesh.worknode.delivery import QUESTION
 from mesh.worknode.duplicates import duplication
 from mesh.worknode.fuzzy_match import is_deferred
 from mesh.worknode.gates import gate_cells
@@ -31,20 +30,26 @@ from mesh.worknode.goals import is_goal
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
 from mesh.worknode.lifecycle.status import standing_status, status_of
 from mesh.worknode.markers import MARKER_KINDS
-from mesh.worknode.record import CLAIMABLE, CLOSED, Worknode
+from mesh.worknode.record import CLAIMABLE, CLOSED
 from mesh.worknode.stage import Stage
+from mesh.worknode.stops import (
+    PAUSES,
+    RULES,
+    Asked,
+    FollowUp,
+    Stop,
+    claims_max,
+    has_marks,
+    standing,
+)
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import CANCELLED, ENDED, FREE, Step, TaskState
-from mesh.worknode.text import node_of, parse_duration, to_json
+from mesh.worknode.text import node_of, parse_duration
 from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 
 #: A timestamp and an operation's index order all creations.
 _CREATION_BITS: Final = 64 + DOT_INDEX_BITS
 ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
-#: The hidden plain register with the record of `mesh pause`.
-PAUSE: Final = "_pause"
-#: The key in that record which marks a follow-up that awaits approval.
-FOLLOW_UP: Final = "follow_up"
 RETRY_MS_MAX: Final = 3_600_000
 #: A status can arrive before the result or claim that caused it. The task is not offered for this
 #: long, in ms, while that entry is on its way. A guess: one round of anti-entropy.
@@ -121,7 +126,9 @@ class Row:
     #: The position of its creation in the log.
     creation: int
     not_before_ms: int
-    is_paused: bool
+    stops: tuple[Stop, ...]
+    #: Whether a stop was ever put or lifted, so that a race may have left its registers wrong.
+    has_stop_marks: bool
     #: It was imported as deferred with no date, and has not been reopened.
     is_shelved: bool
     #: Whether offers in its subtree skip tasks that are assigned to others; None: as above it.
@@ -142,6 +149,10 @@ class Row:
         if self.is_task:
             return self.status not in CLOSED or self.parked is not None
         return bool(self.status) and self.status not in SETTLED
+
+    @property
+    def is_paused(self) -> bool:
+        return any(isinstance(stop, PAUSES) for stop in self.stops)
 
     @property
     def slots(self) -> int | None:
@@ -178,7 +189,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         history = history_of(store, node)
     state = standing_status(history) if history else status_of(record, task_state)
     not_before_ms = _instant(cells, "not_before") or 0
-    is_paused, held_max = _pause(cells, state)
+    stops = standing(store, node, state)
     respects_assignees = _register(cells, "respect_assignees")
     return Row(
         is_task=kind in CLAIMABLE,
@@ -198,17 +209,18 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         expires_ms=None if life_ms is None else created_ms + 1000 * life_ms,
         has_time_limit=_number(cells, "max_duration") is not None,
         ended_ms=ended_ms,
-        claims_max=held_max,
+        claims_max=claims_max(record),
         capacity=_number(cells, "capacity") if kind == "swarm" else None,
         task_lifetime_s=_duration(cells, "expires_after") if kind == "swarm" else None,
         creation=hlc << DOT_INDEX_BITS | dot_index(dot),
         not_before_ms=not_before_ms,
-        is_paused=is_paused,
+        stops=stops,
+        has_stop_marks=has_marks(record),
         is_shelved=state == "blocked" and is_deferred(str(_register(cells, "source_status"))),
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
-        parked=_parked(record, state, history),
+        parked=_parked(stops, state, history),
         has_budget=(*BUDGET, REGISTER) in cells,
         is_goal=is_goal(record),
         has_race=history is not None and history.has_race,
@@ -216,33 +228,12 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
     )
 
 
-def _parked(record: Worknode, status: str, history: History | None) -> Stage | None:
+def _parked(stops: Iterable[Stop], status: str, history: History | None) -> Stage | None:
     """Return a task's stage if it awaits a review, a landing or an answer."""
-    if status == "blocked" and _register(record.cells, QUESTION) is not None:
-        return Stage.NEEDS_ANSWER
-    if status in FREE and is_proposed(record):
-        return Stage.REVIEW
+    for stop in stops:
+        if isinstance(stop, Asked) or (isinstance(stop, FollowUp) and status in FREE):
+            return RULES[type(stop)].stage
     return history.current.stage if history and status not in ENDED and history.current else None
-
-
-def is_proposed(record: Worknode) -> bool:
-    """Return whether a task is a follow-up that has not been approved."""
-    stored = _register(record.cells, PAUSE)
-    pause = None if stored is None else to_json(stored)
-    return isinstance(pause, dict) and pause.get(FOLLOW_UP) is True
-
-
-def _pause(cells: dict[CellKey, Cell], status: str) -> tuple[bool, int | None]:
-    """Return whether an item's subtree is paused, and its limit of concurrently claimed tasks."""
-    held_max = _number(cells, "agents_max")
-    pause = to_json(_register(cells, PAUSE))
-    if not isinstance(pause, dict):
-        return status == "paused", held_max
-    # `mesh pause` sets the limit to 0 for the sake of older nodes, and records the real one.
-    if held_max == 0:
-        recorded = pause.get("agents_max")
-        held_max = recorded if isinstance(recorded, int) else None
-    return status == "paused" or not pause.get("by_status"), held_max
 
 
 def retry_ms(task_state: TaskState) -> int:

@@ -53,6 +53,14 @@ class Machine(Node):
 
     link_syncs = known_peers
 
+    def peers_with_own_log(self):
+        return set()
+
+    def hellos(self):
+        return {}
+
+    peer_names = hellos
+
     def expects_peer(self):
         return False
 

@@ -1,10 +1,11 @@
-"""The five rules of docs/guarantees.md, for machines that have met. Each yields what is broken."""
+"""The rules of docs/task-life.md, for machines that have met. Each yields what is broken."""
 
 from mesh.features.landing.revert_records import reverts_of
 from mesh.features.reporting.outcomes import outcome_of
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.text import id_bytes
+from tests.lifecycle.stop_rules import needs_person
 
 _REOPENINGS = ("reopen", "revert")
 _RETURNS = ("reject", "conflict", "break", "feedback", "correct", "fail", "answer", "requeue")
@@ -53,6 +54,7 @@ def only_its_delivery(it):
 def decisions_stand(it):
     is_done = it.stage == "done"
     flags = it.flags() if is_done else set()
+    yield from needs_person(it)
     cancellations = it.steps("cancel")
     standing = [s for s in cancellations if not it.is_followed(s, "requeue", *_REOPENINGS)]
     if bool(standing) != (it.stage == "cancelled" or "despite_cancellation" in flags):
@@ -124,12 +126,12 @@ def one_breakdown(it):
 
 
 def next_step(it):
-    if it.stage not in {"done", "cancelled"} and it.world.options("a") == ["cancel"]:
+    if it.stage not in {"done", "cancelled"} and it.world.own_options(it.machine) == ["cancel"]:
         yield f"it is stuck in {it.stage}"
 
 
 def agreement(it):
-    """Not one of the five: all machines, and what released nodes read, show the same."""
+    """Not one of the six: all machines, and what released nodes read, show the same."""
     task, history = it.world.task, it.machine.history(it.world.task)
     if len({(m.stage(task), it.world.delivered(m)) for m in it.world.machines.values()}) > 1:
         yield "the machines differ"
@@ -144,6 +146,6 @@ def agreement(it):
 RULES = (only_its_delivery, decisions_stand, landed_is_done, one_breakdown, next_step, agreement)
 
 
-def broken_rules(world):
+def broken_rules(world, rules=RULES):
     outcome = Outcome(world)
-    return [f"{rule.__name__}: {text}" for rule in RULES for text in rule(outcome)]
+    return [f"{rule.__name__}: {text}" for rule in rules for text in rule(outcome)]

@@ -3,7 +3,9 @@
 from random import Random
 
 from mesh.core.errors import MeshError
+from tests.lifecycle import controls
 from tests.lifecycle.rules import broken_rules
+from tests.lifecycle.stop_rules import STOP_RULES
 from tests.lifecycle.world import EXTRAS, STARTS, World
 
 
@@ -11,10 +13,24 @@ async def _verdict(world):
     """Let the machines meet, and return what is broken. An open task takes its next step."""
     if not await world.meet():
         return ["agreement: the machines never fall silent"]
-    broken = broken_rules(world)
+    broken = broken_rules(world, STOP_RULES) or await _lift_stops(world) or broken_rules(world)
     if not broken and world.machines["a"].stage(world.task) not in {"done", "cancelled"}:
         broken = await _take(world, "a", world.options("a")[0])
     return broken
+
+
+async def _lift_stops(world):
+    """Let a person who has seen everything lift what would hide the task's own stage."""
+    taken = []
+    while steps := controls.lifting(world, world.machines["a"]):
+        if steps[0] in taken:
+            return [f"next_step: `{steps[0]}` lifts nothing"]
+        if refused := await _take(world, "a", steps[0]):
+            return refused
+        taken.append(steps[0])
+    if taken and not await world.meet():
+        return ["agreement: the machines never fall silent"]
+    return broken_rules(world, STOP_RULES) if taken else []
 
 
 async def _take(world, name, what):
@@ -56,7 +72,9 @@ async def random_schedule(seed):
     random = Random(seed)
     start, names = random.choice(sorted(STARTS)), random.choice(["ab", "abc"])
     slow = random.choice(["", *names])
-    world = World(STARTS[start], names, slow=slow, extras=random.sample(sorted(EXTRAS), 3))
+    extras = random.sample(sorted(EXTRAS), 3)
+    extras += random.sample(sorted(controls.STEPS), random.choice([0, 2, 4]))
+    world = World(STARTS[start], names, slow=slow, extras=extras)
     await world.set_up()
     steps, broken = [], []
     for _ in range(random.randint(5, 10)):

@@ -21,6 +21,7 @@ from mesh.features.tasks.reconciler import reconcile
 from mesh.operations.context import Context
 from mesh.worknode.gates import check_id, checked_task
 from mesh.worknode.text import id_bytes, id_text
+from tests.lifecycle import controls
 from tests.lifecycle.machines import Machine
 
 STEP_MS = 1_000
@@ -29,7 +30,9 @@ SLOW_MS = 40_000
 MEETING_ROUNDS_MAX = 6
 BASE = "f" * 40
 #: Steps that only some starts allow, which keeps the enumeration small.
-EXTRAS = frozenset({"ask", "fail", "begin", "hold", "correct", "break", "push", "revert", "stack"})
+EXTRAS = frozenset(
+    {"ask", "fail", "begin", "hold", "correct", "break", "push", "revert", "stack", "requeue"}
+)
 
 
 @frozen
@@ -63,6 +66,17 @@ STARTS = {
     "unattended-goal": Start(goal={}, needs_approval=False),
     "unattended-project": Start(goal={"judge": True}, needs_approval=False, is_unattended=True),
     "proposed-goal": Start("plan", goal={}),
+    "pauses": Start("deliver", extras="pause brake resume"),
+    "paused": Start("pause", extras="pause brake resume"),
+    "paused-project": Start(extras="pause-project brake-project resume-project activate-project"),
+    "cancelled-project": Start(
+        "deliver", extras="cancel-project pause-project resume-project comment"
+    ),
+    "asked": Start("ask", extras="ask requeue"),
+    "incidents": Start("deliver", extras="comment agent-comment"),
+    "archives": Start("deliver", extras="archive archive-project comment"),
+    "budgets": Start("limit-cost limit-runs", extras="limit-cost limit-runs"),
+    "paused-plan": Start("plan", goal={}, extras="pause-subtask brake-subtask resume-subtask"),
     "built-goal": Start("plan approve work work", goal={"judge": True}),
 }
 
@@ -74,6 +88,9 @@ class Step:
     what: str
     knew: frozenset
     about: object = None
+    #: Whether the task was done on its machine, and what a question or an answer said.
+    was_done: bool = False
+    text: str = ""
 
     def saw(self, other):
         return other in self.knew
@@ -88,11 +105,13 @@ class World:
         self.steps, self._numbers = [], count(1)
         #: By landing key: the merge and the commit that it merged; the head of the pull request.
         self.target, self.pulls = {}, {}
-        self.task = self.dependant = None
+        self.project = self.task = self.dependant = None
 
     async def set_up(self):
         start, first = self.start, self.machines["a"]
         options = {} if start.goal is None else {"breakdown": True, **start.goal}
+        self.project = (await first.call("create", title="Shop", kind="project", key="shop"))["id"]
+        options["under"] = self.project
         self.task = (await first.call("create", title="Task", key="task", **options))["id"]
         if start.gate:
             await first.call("gate_add", name="gate", on=self.task, **start.gate)
@@ -119,10 +138,14 @@ class World:
     def options(self, name):
         """Return the steps that a machine can take. The first one moves the task on."""
         machine = self.machines[name]
+        steps = controls.lifting(self, machine) or self.own_options(machine)
+        return list(dict.fromkeys([*steps, *controls.options(self, machine)]))
+
+    def own_options(self, machine):
         stage = machine.stage(self.task)
         found = {
             "waiting": "work" if self._workable(machine) else "",
-            "needs_answer": "answer",
+            "needs_answer": "answer requeue",
             "failed": "reopen",
             "cancelled": "reopen",
         }.get(stage)
@@ -179,11 +202,15 @@ class World:
         for each in self.machines.values():
             each.memory.tick(STEP_MS)
         step = Step(what, frozenset(machine.knows), self.delivered(machine))
+        step.was_done = machine.stage(self.task) == "done"
         if what == "reopen" and machine.stage(self.task) != "done":
             step.what = "requeue"
         with _cut_off(machine):
-            await self._end_idle_claim(machine, what)
-            await getattr(self, f"_{what}")(machine, step)
+            if what in controls.STEPS:
+                await controls.take(self, machine, step)
+            else:
+                await self._end_idle_claim(machine, what)
+                await getattr(self, f"_{what}")(machine, step)
         self.steps.append(step)
         machine.knows.add(step)
         await reconcile(machine)
@@ -220,9 +247,10 @@ class World:
         await machine.call("claim", "agent", node=self.task)
         await machine.call("fail", "agent", node=self.task)
 
-    async def _ask(self, machine, _):
+    async def _ask(self, machine, step):
+        step.text = f"Question {len(self.steps)}?"
         await machine.call("claim", "agent", node=self.task)
-        await machine.call("ask", "agent", node=self.task, text="Which one?")
+        await machine.call("ask", "agent", node=self.task, text=step.text)
 
     async def _attest(self, machine, step):
         check = id_text(check_id(id_bytes(self.task), machine.history(self.task).current.attempt))
@@ -329,8 +357,9 @@ class World:
 
     _object = _reject
 
-    async def _answer(self, machine, _):
-        await machine.call("answer", node=self.task, text="The first")
+    async def _answer(self, machine, step):
+        step.text = f"Answer {len(self.steps)}"
+        await machine.call("answer", node=self.task, text=step.text)
 
     async def _correct(self, machine, _):
         await machine.call("tell", to=self.task, text="Use the other file", now=True)
@@ -340,6 +369,8 @@ class World:
 
     async def _reopen(self, machine, _):
         await machine.call("reopen", node=self.task)
+
+    _requeue = _reopen
 
     async def _revert(self, machine, _):
         await machine.call("reopen", node=self.task, revert=True)

@@ -9,7 +9,7 @@ from random import Random
 import trio
 
 from mesh.core.limits import BEAT_MS
-from mesh.features.tasks.brake import is_braked
+from mesh.worknode import stops
 from mesh.worknode.text import id_bytes
 
 REQUEST_S, REQUEST_TOKENS = 4, 1_000
@@ -73,7 +73,7 @@ class Limits:
 
     def is_braked(self, machine, task):
         calls = self.brake and machine.host.calls
-        return bool(calls) and is_braked(calls.node, id_bytes(task))
+        return bool(calls and calls.node.tasks.barrier(id_bytes(task), stops.RUN, stops.Braked))
 
     async def watch(self, program):
         """Follow a task's program, in any role, for as long as it runs."""

@@ -13,6 +13,7 @@ from mesh.features.landing.pull_requests import is_proposed, record_write
 from mesh.features.landing.queue import return_delivery
 from mesh.features.landing.waits import lander_claim
 from mesh.features.policy.authorship import reviewer_writes
+from mesh.features.tasks.answers import record_answer
 from mesh.operations.args import PullRequestResumeArgs, PullRequestReturnArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import short_id
@@ -61,8 +62,8 @@ async def resume(context: Context, args: PullRequestResumeArgs) -> WorkView:
     is_asking = node.tasks.stage(task_id, node.now().wall_ms) is Stage.NEEDS_ANSWER
     if is_asking and current_delivery(node.replica, task_id) is not None:
         # An answer alone would discard the delivery, and offer the task to an agent.
-        await context.submit([*writes, *writer_for(context, task_id).marked("in_progress")])
-        await questions.answer(context, {"node": args["node"], "text": _REOPENED})
+        writes += writer_for(context, task_id).marked("in_progress")
+        await record_answer(context, task_id, _REOPENED, *writes, requeues=False)
     else:
         await context.submit(writes)
     return work_view(context, task_id)

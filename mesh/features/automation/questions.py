@@ -1,16 +1,15 @@
 """
 Operations that block a task on a question, and resume it with the answer.
 
-Such a task has the status `blocked` and the `_question` register. Asking also opens an escalation
-with a message to all people, so it needs no set-up; if escalation contacts are set, they are
-notified too.
+Such a task has the stop `Asked`. Asking also opens an escalation with a message to all people, so
+it needs no set-up; if escalation contacts are set, they are notified too.
 """
 
 from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Final, TypedDict
+from typing import TypedDict
 
 from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN
@@ -18,7 +17,12 @@ from mesh.core.effects import Log
 from mesh.core.errors import Conflict, Denied, Precondition, UsageError
 from mesh.core.writes import AddToSet, Create, ReleaseTask, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, writer_for
-from mesh.features.agents.questions import Question, dialogue_write, questions_of
+from mesh.features.agents.questions import (
+    Question,
+    question_alert_write,
+    question_write,
+    questions_of,
+)
 from mesh.features.memory.handlers import caller_name, title_from
 from mesh.features.memory.messages import PEOPLE
 from mesh.features.monitoring.monitor import notify_people
@@ -29,7 +33,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND as ALERT
-from mesh.worknode.delivery import QUESTION
+from mesh.worknode import stops
 from mesh.worknode.names import WorknodeRef, ancestors_of, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -39,10 +43,6 @@ from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import ENDED
 from mesh.worknode.text import id_text, node_value
 from mesh.worknode.view import WorknodeSummary, kind_of
-
-#: On a task, the open question. On an alert, marks it as one that an answer ends.
-_QUESTION: Final = (NS_PLAIN, QUESTION)
-_BLOCKED: Final = "blocked"
 
 
 class TaskQuestions(WorknodeSummary):
@@ -107,9 +107,8 @@ def question_writes(
     context: Context, task_id: WorknodeId, text: str, attempt: int | None = None
 ) -> list[Write]:
     return [
-        *writer_for(context, task_id).marked(_BLOCKED),
-        SetRegister(task_id, *_QUESTION, text),
-        dialogue_write(task_id, "question", text, author=caller_name(context), attempt=attempt),
+        *stops.put(writer_for(context, task_id), stops.Asked(text)),
+        question_write(task_id, text, author=caller_name(context), attempt=attempt),
     ]
 
 
@@ -144,7 +143,7 @@ def _escalation(
         Create(parent, ALERT, nonce=nonce),
         SetRegister(alert, NS_PLAIN, "title", title),
         SetRegister(alert, NS_PLAIN, ESCALATES, True),
-        SetRegister(alert, *_QUESTION, True),
+        question_alert_write(alert),
         AddToSet(alert, NS_PLAIN, "related", node_value(task_id)),
         Create(alert, "message", nonce=nonce),
         SetRegister(message, NS_PLAIN, "title", title),
@@ -159,7 +158,8 @@ async def answer(context: Context, args: AnswerArgs) -> TaskQuestions:
     """Answer a task's open questions, and unblock the task so that it can be claimed again."""
     task_id, text = _task(context, args["node"]), _require_text(args["text"], "answer")
     replica = context.node.replica
-    if all(question["answer"] for question in questions_of(context, task_id)):
+    is_answered = all(question["answer"] for question in questions_of(context, task_id))
+    if is_answered and not is_waiting(context, task_id):
         short = short_id(replica, task_id)
         raise Precondition(
             f"task {short} has no open question to answer",

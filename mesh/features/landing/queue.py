@@ -67,6 +67,7 @@ from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.review_claims import review_claims
 from mesh.worknode.stage import Stage
+from mesh.worknode.stops import LANDING
 
 #: Deliveries in one answer.
 QUEUE_MAX: Final = 1_000
@@ -151,7 +152,7 @@ def _in_order(
     claims = {t: c.hlc for t in index.claimed(is_callers) if (c := lander_claim(context, t))}
     # In the order of their claims, a later urgent task spoils no prediction.
     for task_id in sorted(claims, key=claims.__getitem__):
-        if node.tasks.suspension(task_id) is None and is_listed(task_id):
+        if node.tasks.barrier(task_id, LANDING) is None and is_listed(task_id):
             yield task_id
     if not args["claimed"]:
         unclaimed = (task_id for task_id in index.ranked(is_callers) if task_id not in claims)

@@ -22,8 +22,8 @@ from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.stage import Stage
+from mesh.worknode.stops import LANDING
 from mesh.worknode.store import Store
-from mesh.worknode.task_state import CANCELLED
 
 #: A delivery's priority, its timestamp and its task.
 Rank = tuple[int, int, WorknodeId]
@@ -171,7 +171,7 @@ class QueueIndex:
     def _passes_on(self, item: WorknodeId) -> object:
         backlog = self._node.tasks
         row = backlog.row(item)
-        return backlog.parent(item), row and (row.is_paused, row.status == CANCELLED, row.needs)
+        return backlog.parent(item), row and (row.stops, row.needs)
 
     def _add(self, task: WorknodeId) -> None:
         node, backlog = self._node, self._node.tasks
@@ -184,7 +184,7 @@ class QueueIndex:
             self.changes[lane.branch] += 1
             if backlog.current_claim(task) is not None:
                 self._claimed.add(task)
-            if backlog.suspension(task) is not None:
+            if backlog.barrier(task, LANDING) is not None:
                 self._suspended.add(task)
             else:
                 insort(self._lanes.setdefault(lane, []), rank)

@@ -14,9 +14,8 @@ from collections.abc import Sequence
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict
-from mesh.core.writes import SetRegister, Write
+from mesh.core.writes import Write
 from mesh.features.agents.claim_views import Caller, current_delivery, writer_for
 from mesh.features.index.items import State
 from mesh.features.index.service import current_index
@@ -28,13 +27,15 @@ from mesh.features.policy.objections import Objection, is_approved_by_person, ob
 from mesh.features.tasks.review import accept_delivery, check_writes, release_delivery
 from mesh.operations.args import LandingHoldArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import ATTESTED, QUESTION, REVIEWED
+from mesh.worknode.backlog import landing_obstacle
+from mesh.worknode.delivery import ATTESTED, REVIEWED
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import short_id
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
+from mesh.worknode.stops import LANDING, Asked, lift
 from mesh.worknode.task_state import COMPLETED
 from mesh.worknode.text import Json
 
@@ -55,8 +56,9 @@ async def require_not_stopped(context: Context, task_id: WorknodeId) -> None:
     """Raise Conflict if a delivery in the stage `landing` may not be pushed; hold it if need be."""
     node = context.node
     short, delivery = short_id(node.replica, task_id), current_delivery(node.replica, task_id)
-    if (suspension := node.tasks.suspension(task_id)) is not None:
-        raise Conflict(f"task {short} {suspension.why}", hint=f"see the cause: mesh why {short}")
+    if stopped := node.tasks.barrier(task_id, LANDING):
+        why = landing_obstacle(task_id, stopped).why
+        raise Conflict(f"task {short} {why}", hint=f"see the cause: mesh why {short}")
     if delivery is not None and (objections := list(objections_to(context, task_id))):
         await _hold(context, task_id, delivery, objections, ())
         raise Conflict(
@@ -160,8 +162,7 @@ async def record_landing(
     is_stopped = state.is_ended or state.status == "blocked" or current is None
     if is_stopped and state.holder is None:
         # An ended task cannot be claimed.
-        answered = SetRegister(task_id, NS_PLAIN, QUESTION, None)
-        await context.submit([*writer.restored(document), answered])
+        await context.submit([*writer.restored(document), *lift(writer, Asked)])
     named = (it for it in writer.history.deliveries.values() if it.document == document)
     delivery = next(named, current)
     lifted = marker_writes(writer.store, task_id, OF_REVERT, is_wanted=False)

@@ -9,7 +9,7 @@ from capability.ids import WorknodeId
 from capability.permissions import WRITE
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.workers import is_job_session
-from mesh.core.writes import SetRegister
+from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.prices import estimate_micros
@@ -23,6 +23,8 @@ from mesh.features.agents.usage import (
     runs_of,
     total_usage,
 )
+from mesh.features.policy import budget_registers
+from mesh.features.policy.budget_registers import PERIOD
 from mesh.features.policy.budget_shares import Share
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import (
@@ -58,10 +60,9 @@ from mesh.worknode.names import (
     title_of,
 )
 from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.reading import register
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import BUDGET, HARD_BUDGET
-from mesh.worknode.text import Json, from_json, iso, parse_duration
+from mesh.worknode.task import HARD_BUDGET
+from mesh.worknode.text import iso, parse_duration
 
 _PERIODS_S: Final = {"hour": 3_600, "day": 86_400, "week": 604_800, "month": 2_592_000}
 _ALL_TIME: Final = "total"
@@ -111,27 +112,30 @@ class RecordedUsage(WorknodeRef):
 async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     """Set the limits on agent runs, LLM tokens and cost for the tasks in a subtree."""
     subtree = resolve(context.node.replica, args["node"])
-    before = budget_of(context.node.replica.store, subtree)
-    has_mark = args["hard"] or (before is not None and before.is_hard)
-    kept = before if before and has_mark else Budget(_PERIODS_S["day"])
-    named = Budget(None, args["runs"], args["tokens"], _micros(args["cost"]))
-    if not (limits := kept.limits | named.limits):
+    store = context.node.replica.store
+    before = budget_registers.settings_of(store, subtree)
+    was_hard = before is not None and budget_registers.is_marked_hard(store, subtree)
+    has_mark = args["hard"] or was_hard
+    kept = before if before and has_mark else {PERIOD: _PERIODS_S["day"], **dict.fromkeys(UNITS)}
+    limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
+    if not limits and all(kept[unit] is None for unit in UNITS):
         raise UsageError("the budget has no limit", hint="add --cost, --tokens or --runs")
-    period_s = kept.period_s if args["per"] is None else _period_s(args["per"])
-    stored = {"period_s": period_s, **dict.fromkeys(UNITS), **limits}
-    await _store(context, subtree, stored, mark=limits if has_mark else None)
+    named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
+    if has_mark:
+        writes = budget_registers.edit_writes(store, subtree, kept, named)
+    else:
+        writes = budget_registers.soft_writes(store, subtree, {**kept, **named})
+    await _store(context, writes)
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
 
 
-async def _store(context: Context, subtree: WorknodeId, budget: Json, *, mark: Json) -> None:
-    writes = [SetRegister(subtree, *BUDGET, from_json(budget))]
-    if mark or register(context.node.replica, subtree, *HARD_BUDGET) is not None:
-        if is_job_session(context.session):
-            raise Denied(
-                "a worker's command cannot change a hard budget", hint="ask a person: mesh ask"
-            )
-        writes.append(SetRegister(subtree, *HARD_BUDGET, from_json(mark)))
+async def _store(context: Context, writes: list[Write]) -> None:
+    registers = {(it.ns, it.name) for it in writes if isinstance(it, SetRegister)}
+    if HARD_BUDGET in registers and is_job_session(context.session):
+        raise Denied(
+            "a worker's command cannot change a hard budget", hint="ask a person: mesh ask"
+        )
     await context.submit(writes)
 
 
@@ -160,7 +164,7 @@ async def remove(context: Context, args: BudgetRemoveArgs) -> WorknodeRef:
         raise Precondition(
             f"{short_id(replica, subtree)} has no budget", hint="list the budgets: mesh budget show"
         )
-    await _store(context, subtree, None, mark=None)
+    await _store(context, budget_registers.removal_writes(replica.store, subtree))
     return reference(replica, subtree)
 
 

@@ -17,12 +17,13 @@ from typing import Final, NamedTuple
 from attrs import evolve
 
 from capability.ids import WorknodeId
-from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, frozen
 from crdt.codec import INT_MAX
 from mesh.features.index.items import Item
 from mesh.features.index.service import Index, index_of
 from mesh.features.index.tables import Previous, Spent, spent_by
+from mesh.features.policy import budget_registers
+from mesh.features.policy.budget_registers import PERIOD, is_marked_hard, settings_of
 from mesh.features.policy.budget_shares import BudgetShares, Share
 from mesh.features.policy.running_totals import unlogged
 from mesh.node.node import Node
@@ -30,12 +31,10 @@ from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.store import Store
-from mesh.worknode.task import BUDGET, HARD_BUDGET
-from mesh.worknode.text import to_json
 
 #: The share of a limit at which people are warned.
 WARNING_SHARE: Final = 0.8
-UNITS: Final = ("runs", "tokens", "cost_micros")
+UNITS: Final = budget_registers.UNITS
 _SUMS: Final = """
     SELECT coalesce(scope, parent), id = ?, count(*), total(tokens), total(cost), total(unpriced),
         total(estimated), total(unpriced AND estimated IS NOT NULL)
@@ -118,19 +117,10 @@ class Spending:
 
 def budget_of(store: Store, subtree: WorknodeId) -> Budget | None:
     """Return the budget that is set on *subtree* itself, ignoring malformed values."""
-    if (stored := _numbers(store, subtree, BUDGET)) is None:
+    if (settings := settings_of(store, subtree)) is None:
         return None
-    mark = _numbers(store, subtree, HARD_BUDGET)
-    runs, tokens, cost_micros = map({**(mark or {}), **stored}.get, UNITS)
-    return Budget(stored.get("period_s"), runs, tokens, cost_micros, is_hard=mark is not None)
-
-
-def _numbers(store: Store, item: WorknodeId, register: tuple[int, str]) -> dict[str, int] | None:
-    cell = store.cell(item, (*register, REGISTER))
-    stored = to_json(cell.value) if isinstance(cell, RegisterCell) else None
-    if not isinstance(stored, dict):
-        return None
-    return {name: value for name, value in stored.items() if type(value) is int and value >= 0}
+    runs, tokens, cost_micros = map(settings.get, UNITS)
+    return Budget(settings[PERIOD], runs, tokens, cost_micros, is_marked_hard(store, subtree))
 
 
 def is_hard(store: Store, item: WorknodeId) -> bool:

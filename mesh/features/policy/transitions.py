@@ -32,13 +32,20 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.features.agents.authority import is_agent, is_restricted_to_fields, permission_filter
-from mesh.features.agents.claim_views import Caller, current_delivery, holder_name, is_check_due
+from mesh.features.agents.claim_views import (
+    Caller,
+    current_delivery,
+    holder_name,
+    is_check_due,
+    writer_for,
+)
 from mesh.features.agents.questions import questions_of
 from mesh.features.memory.handlers import caller_name
 from mesh.features.policy.gates import gates_of, matching, missing_verdicts
 from mesh.features.policy.plans import plan_at, plans_over
 from mesh.features.policy.spending import budget_of
 from mesh.operations.context import Context
+from mesh.worknode import stops
 from mesh.worknode.delivery import DELIVERED, DELIVERED_ATTEMPTS, LAND, LANDED, OVERRIDE
 from mesh.worknode.gates import checked_task, gates_at, gates_over, lineage
 from mesh.worknode.lifecycle.history import history_of
@@ -63,8 +70,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     Refuse writes that would complete or release a task without meeting its requirements.
 
     A task may have to pass gates, obey plans, land, or be ended only by the agent that claimed it.
-    Returns writes to add to the batch: its facts, and audit records if an authorized person exempts
-    tasks from gates or plans.
+    Returns writes to add to the batch: its facts and stops, and audit records if an authorized
+    person exempts tasks from gates or plans.
     """
     store = context.node.replica.store
     by_target: defaultdict[WorknodeId, list[Write]] = defaultdict(list)
@@ -79,6 +86,8 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
             _check_task(context, target, batch, ended)
             _check_rerun(context, target, batch)
             facts += _facts(context, target, batch)
+        elif len(writes) + len(records) < GROUP_OPS_MAX // 2:
+            records += _stops(context, target, batch)
         _check_budgets(context, target, batch)
         if lifted := _lifted_rules(context, target, batch):
             records.append(_exemption(context, target, lifted))
@@ -93,6 +102,12 @@ def _facts(context: Context, task_id: WorknodeId, batch: Sequence[Write]) -> lis
         return []
     is_verdict = all(isinstance(it, Append) and it.ns == NS_APPROVAL for it in facts)
     return facts if is_verdict or permission_filter(context, WRITE)(task_id) else []
+
+
+def _stops(context: Context, item: WorknodeId, batch: Sequence[Write]) -> list[Write]:
+    """Return the stops that a status in *batch* puts or lifts, if the caller may write them."""
+    writes = stops.explain_status(writer_for(context, item), batch)
+    return writes if writes and permission_filter(context, WRITE)(item) else []
 
 
 def _check_task(

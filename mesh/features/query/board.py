@@ -28,8 +28,8 @@ from mesh.features.query.subtree_tasks import open_tasks_under
 from mesh.operations.args import BoardArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.worknode import stops
 from mesh.worknode.backlog import Backlog
-from mesh.worknode.delivery import QUESTION
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.obstacles import Obstacle, column_of
@@ -232,7 +232,7 @@ def _card(context: Context, task_id: WorknodeId, under: WorknodeId) -> Card:
         "due": to_json(reader.register(NS_PLAIN, "due")),
         "assignees": [to_json(assignee) for assignee in reader.members(NS_PLAIN, "assignees", SET)],
         "labels": sorted(map(str, reader.members(NS_PLAIN, "labels", SET))),
-        "question": to_json(reader.register(NS_PLAIN, QUESTION)),
+        "question": stops.last_question(row.stops),
         "result": None if result is None else result_summary(replica, result),
         **_wait_details(context, task_id, obstacle),
     }

@@ -8,9 +8,9 @@ from itertools import islice
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from mesh.core.excerpts import telling_line
 from mesh.core.workers import TARGET_FAILING, environment_hint
+from mesh.features.agents.questions import is_question_alert
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for
 from mesh.features.index.subtrees import inside
@@ -24,9 +24,8 @@ from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import HELD, KINDS, Found, Wait, Waits, new_wait, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
-from mesh.worknode.delivery import QUESTION
+from mesh.operations.token_scope import is_within
 from mesh.worknode.names import WorknodeRef, is_archived, reference
-from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import id_bytes, iso
 
@@ -98,7 +97,8 @@ async def causes(
     groups, is_inside = _Groups(), inside(node.replica.store, root)
     waits = survey.waits if survey else Waits(context)
     for task, incident in await incident_waits(context):
-        if is_inside(task):
+        # An archived task counts where it was.
+        if is_within(node.replica.store, task, root):
             groups.add(incident, task)
     for state in target_states(context):
         groups.add_all(target_problems(state))
@@ -258,8 +258,7 @@ async def open_alerts(context: Context, root: WorknodeId) -> list[Found]:
     index, replica = await index_for(context), context.node.replica
     is_inside, found = inside(replica.store, root), {}
     for (alert,) in index.rows(_RAISED) if index else ():
-        is_question = read_fields(replica, alert).register(NS_PLAIN, QUESTION)
-        if is_question or is_archived(replica.store, alert):
+        if is_question_alert(replica, alert) or is_archived(replica.store, alert):
             continue
         view = context.view(alert)
         related = view["fields"].get("related")

@@ -1,7 +1,8 @@
 """
 Incidents: work that is on its target and should not be.
 
-No state ends one, so it counts as handled when someone comments on the task, or after a few days.
+No state ends one. It counts as handled after a few days, or once a person who has seen it comments
+on the task or archives it, which `responses` records.
 """
 
 from __future__ import annotations
@@ -17,17 +18,20 @@ from mesh.features.index.service import index_for, index_of
 from mesh.features.landing.corrections import missed_corrections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
+from mesh.worknode import withdrawals
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import is_archived
 from mesh.worknode.reading import log
+from mesh.worknode.stops import LANDING, Cancelled, CancelledGoal
 from mesh.worknode.store import Store
 from mesh.worknode.task_messages import task_messages
-from mesh.worknode.task_state import CANCELLED
+from mesh.worknode.text import to_json
+from mesh.worknode.text_versions import RESPONSES
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000
@@ -45,7 +49,7 @@ _CODES: Final = frozenset(
     }
 )
 _RECENT: Final = f"""
-    SELECT id, parent FROM item
+    SELECT id, coalesce(scope, parent) FROM item
     WHERE state > {State.OTHER} AND ended_ms >= ? AND state = {State.DONE}
     ORDER BY ended_ms DESC LIMIT {LOOKED_AT_MAX}
 """  # noqa: S608 - constants only
@@ -53,9 +57,9 @@ _RECENT: Final = f"""
 
 @define(eq=False)
 class _Known:
-    """The flags of recent tasks, by task, its messages, and whether an ancestor is cancelled."""
+    """The flags of recent tasks, by task, its messages, and the ancestors that are withdrawn."""
 
-    flags: dict[tuple[WorknodeId, int, bool], list[Flag]] = field(factory=dict)
+    flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
     _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
 
@@ -75,9 +79,12 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
     known, slices = node.services.get(_Known), TimeSlices(node)
 
     @cache
-    def is_cancelled(parent: WorknodeId) -> bool:
-        rows = map(node.tasks.row, lineage(node.replica.store, parent))
-        return any(row is not None and row.status == CANCELLED for row in rows)
+    def withdrawn(parent: WorknodeId) -> tuple[object, ...]:
+        """What changes whenever an item at or above *parent* is cancelled or archived."""
+        store = node.replica.store
+        stopped = node.tasks.barrier(parent, LANDING, Cancelled, CancelledGoal)
+        notes = (withdrawals.note_stamps(store, item) for item in lineage(store, parent))
+        return stopped, *notes, *withdrawals.archivings(store, parent).values()
 
     @cache
     def message_count(item: WorknodeId) -> int:
@@ -88,28 +95,61 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         flags = {}
         for task, parent in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
             messages = sum(map(message_count, (task, *lineage(node.replica.store, parent))))
-            key = task, messages, is_cancelled(parent)
-            flags[key] = known.flags[key] if key in known.flags else _flags(node.replica, task)
+            key = task, messages, withdrawn(parent)
+            flags[key] = known.flags[key] if key in known.flags else unhandled(node.replica, task)
             await slices.next()
             await node.settled()
         known.flags = flags
-    return [
-        (task, flag)
-        for (task, *_), found in known.flags.items()
-        for flag in found
-        if not is_archived(node.replica.store, task)
+    return [(task, flag) for (task, *_), found in known.flags.items() for flag in found]
+
+
+def unhandled(replica: Replica, task: WorknodeId) -> list[Flag]:
+    """Return the incidents of a task to which no person has responded."""
+    if not (events := _events(replica, task)) or _older_response_hlc(replica, task) > max(events):
+        return []
+    responses = [to_json(names) for _, _, names in log(replica, task, NS_COMMENT, RESPONSES)]
+    informed = [
+        names
+        for names in responses
+        if isinstance(names, list) and all(f"{hlc:x}" in names for hlc in events)
     ]
+    flags = _flags(replica, task)
+    return [flag for flag in flags if not any(flag["code"] in names for names in informed)]
+
+
+def incident_names(node: Node, task: WorknodeId) -> list[str]:
+    """Return what a response names: the codes of a task's incidents, and what has led to them."""
+    row = node.tasks.row(task)
+    is_recent = row is not None and row.ended_ms >= node.now().wall_ms - INCIDENT_MS
+    events = _events(node.replica, task) if is_recent else []
+    codes = {flag["code"] for flag in _flags(node.replica, task)} if events else set()
+    return sorted({*codes, *(f"{hlc:x}" for hlc in events)}) if codes else []
 
 
 def _flags(replica: Replica, task: WorknodeId) -> list[Flag]:
-    history = history_of(replica.store, task)
-    # Across a partition, what the work has missed may be later than its end.
+    return [flag for flag in outcome_of(replica, task)["flags"] if flag["code"] in _CODES]
+
+
+def _events(replica: Replica, task: WorknodeId) -> list[int]:
+    """Return the timestamps of a task's end and of what it missed; none if it has no incident."""
+    store, history = replica.store, history_of(replica.store, task)
     missed = [it.hlc for it in missed_corrections(replica, task)]
-    missed += [it.hlc for it in overridden_decisions(replica.store, task).values()]
+    missed += [it.hlc for it in overridden_decisions(store, task).values()]
     missed += [hlc for hlc, _ in left_out_of(replica, task)]
+    missed += withdrawals.missed_archivings(store, task)
+    missed += withdrawals.missed_cancellations(store, task)
     if history.completion is None or not (missed or history.landing):
         return []
-    comments = log(replica, task, NS_COMMENT, "comments")
-    if comments and comments[-1][0] > max((history.completion.hlc, *missed)):
-        return []
-    return [flag for flag in outcome_of(replica, task)["flags"] if flag["code"] in _CODES]
+    return [history.completion.hlc, *missed]
+
+
+def _older_response_hlc(replica: Replica, task: WorknodeId) -> int:
+    """Return the last comment or archiving without a response, which only the clock can place."""
+    comments = [(task, hlc) for hlc, _, _ in log(replica, task, NS_COMMENT, "comments")]
+    acts = [*comments, *withdrawals.archivings(replica.store, task).items()]
+    explained = {
+        (item, hlc)
+        for item in dict(acts)
+        for hlc, _, _ in log(replica, item, NS_COMMENT, RESPONSES)
+    }
+    return max((hlc for item, hlc in acts if (item, hlc) not in explained), default=0)

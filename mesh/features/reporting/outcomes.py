@@ -26,6 +26,7 @@ from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task_state import is_ok
+from mesh.worknode.withdrawals import missed_archivings, missed_cancellations
 
 
 class LandingView(TypedDict):
@@ -138,8 +139,10 @@ def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str
 def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
     overridden = overridden_decisions(replica.store, task_id)
     verb = "landed" if history_of(replica.store, task_id).landing.get("merged") else "finished"
-    if "cancellation" in overridden:
+    if "cancellation" in overridden or missed_cancellations(replica.store, task_id):
         yield {"code": "despite_cancellation", "message": f"{verb} despite cancellation"}
+    elif missed_archivings(replica.store, task_id):
+        yield {"code": "despite_cancellation", "message": f"{verb} although it was archived"}
     if "rejection" in overridden:
         yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
     if "reopening" in overridden:

@@ -32,6 +32,8 @@ from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.features.tasks.takers import Takers
 from mesh.operations.context import Context
+from mesh.worknode import stops
+from mesh.worknode.backlog import landing_obstacle
 from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import short_id
@@ -264,27 +266,26 @@ class Waits:
             return Found(
                 new_wait("breakdown", why, f"mesh review {short}", needs_person=False), short
             )
-        if stage is Stage.PAUSED:
-            return self._stopped("paused", task, obstacle)
+        if stage is Stage.PAUSED and (stop := self._context.node.tasks.barrier(task, stops.OFFER)):
+            return self._stopped("paused", stop, obstacle)
         if obstacle.reason is WaitReason.CYCLE:
             return self._own("cycle", task, why)
         if obstacle.reason is WaitReason.STATUS:
             return self._own("blocked", task, why)
         return Found(new_wait(obstacle.reason.name.lower(), why, "", needs_person=False))
 
-    def _stopped(self, code: str, task: WorknodeId, obstacle: Obstacle) -> Found:
+    def _stopped(self, code: str, stop: stops.Barrier, obstacle: Obstacle) -> Found:
         """Name the paused or cancelled item in the next step, which a list of tasks cannot."""
-        item = next(iter(obstacle.on), task)
-        row = self._context.node.tasks.row(item)
-        verb = "resume" if row is None or row.is_paused else "reopen"
+        # `resume` names the review that a proposal awaits, or lifts a stop that awaits none.
+        verb = "resume" if isinstance(stop.stop, stops.PAUSES) else stop.rule.lifted_by
         why = f"it {describe_obstacle(self._replica, obstacle)}"
-        hint = f"mesh {verb} {short_id(self._replica, item)}"
+        hint = f"mesh {verb} {short_id(self._replica, stop.item)}"
         return Found(new_wait(code, why, hint, needs_person=False))
 
     def _delivered(self, task: WorknodeId, stage: Stage) -> Found | None:
         context, replica = self._context, self._replica
-        if stage is Stage.LANDING and (stop := context.node.tasks.suspension(task)):
-            return self._stopped("suspended", task, stop)
+        if stage is Stage.LANDING and (stop := context.node.tasks.barrier(task, stops.LANDING)):
+            return self._stopped("suspended", stop, landing_obstacle(task, stop))
         wait, target = wait_of(context, task), target_of(replica, task)
         if objections := "; ".join(found.reason for found in objections_to(context, task)):
             why = f"it returns to review before it lands: {objections}"

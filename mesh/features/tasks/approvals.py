@@ -17,13 +17,10 @@ from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.reading import read_fields
-from mesh.worknode.task import PAUSE
 from mesh.worknode.text import to_json
 
 #: A plain register with the files of a proposed subtask.
 FILES: Final = "_proposed_files"
-#: The pause of a proposed subtask. That of `mesh pause` has further keys.
-PROPOSAL_PAUSE: Final = {"by_status": False}
 #: A PLAN register of any item: whether breakdowns below it need a person's approval.
 SETTING: Final = "_breakdown_approval"
 #: A third value of it. Released nodes pass over it, and so approve nothing that they cannot stop.
@@ -42,11 +39,6 @@ def proposed_files(replica: Replica, task: WorknodeId) -> list[str] | None:
     """Return the files with which a task was proposed; None if no breakdown had it."""
     stored = to_json(read_fields(replica, task).register(NS_PLAIN, FILES))
     return [name for name in stored.split(",") if name] if isinstance(stored, str) else None
-
-
-def is_unapproved(replica: Replica, task: WorknodeId) -> bool:
-    """Return whether a subtask still has the pause with which it was proposed."""
-    return bool(to_json(read_fields(replica, task).register(NS_PLAIN, PAUSE)) == PROPOSAL_PAUSE)
 
 
 def may_decide(context: Context, item: WorknodeId) -> bool:

@@ -1,4 +1,4 @@
-"""The brake, `mesh pause --now`: whether it is on, and what goes on in spite of it."""
+"""The brake, `mesh pause --now`: what stops, and what goes on in spite of it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from typing import Final, Literal, TypedDict
 import trio
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from mesh.core.workers import is_job_session
 from mesh.features.access.reusable_tickets import unreached
 from mesh.features.agents.claim_views import current_delivery, holder_name
@@ -18,13 +17,9 @@ from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
 from mesh.swarm.meters import FEATURE_METERS
-from mesh.worknode.gates import lineage
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.node_profile import MemberRef
-from mesh.worknode.reading import register
-from mesh.worknode.task import PAUSE
 from mesh.worknode.task_state import Step
-from mesh.worknode.text import to_json
 
 #: How long a worker on another machine gets to stop its run and release the claim.
 _STOP_S_MAX: Final = 5.0
@@ -45,16 +40,6 @@ class Braking(TypedDict, total=False):
     stopping: int
     continuing: list[Continuing]
     unreached: list[MemberRef]
-
-
-def is_braked(node: Node, task: WorknodeId) -> bool:
-    node.tasks.refresh()
-    for item in lineage(node.replica.store, task):
-        if (row := node.tasks.row(item)) is not None and row.is_paused:
-            match to_json(register(node.replica, item, NS_PLAIN, PAUSE)):
-                case {"now": True}:
-                    return True
-    return False
 
 
 async def braking(context: Context, claimed: Sequence[WorknodeId]) -> Braking:

@@ -25,8 +25,6 @@ from mesh.features.tasks import follow_ups, judgement
 from mesh.features.tasks.approvals import (
     FILES,
     PLAN_TITLE,
-    PROPOSAL_PAUSE,
-    is_unapproved,
     may_decide,
     needs_approval,
     proposed_files,
@@ -40,6 +38,7 @@ from mesh.node.node import Node
 from mesh.operations.args import BreakdownCheckArgs, BreakdownFilesArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode import stops
 from mesh.worknode.gates import gates_at, lineage
 from mesh.worknode.goals import (
     BREAKDOWN,
@@ -55,9 +54,8 @@ from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLOSED
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
-from mesh.worknode.task import PAUSE
 from mesh.worknode.task_state import COMPLETED
-from mesh.worknode.text import from_json, id_text, to_json
+from mesh.worknode.text import id_text, to_json
 
 #: What subtasks take from their goal, so that the same gates and workers apply to them.
 _INHERITED: Final = ("labels", "skills", "priority", "type", "max_retries", "assignees")
@@ -194,7 +192,7 @@ async def proposal_writes(
     for task_id, task in zip(ids, subtasks, strict=True):
         writes += [
             SetRegister(task_id, NS_PLAIN, FILES, ",".join(task.files)),
-            SetRegister(task_id, NS_PLAIN, PAUSE, from_json(PROPOSAL_PAUSE)),
+            *stops.put(writer_for(context, task_id), stops.Proposed()),
         ]
     return ids, writes
 
@@ -255,13 +253,13 @@ def _decision_writes(
                 yield from plan_writes(context, task, PLAN_TITLE, rules, _PHASE)
             own = [gate.name for gate in gates_at(replica.store, task)]
             yield from copied_gates(gates, task, taken=own)
-            yield SetRegister(task, NS_PLAIN, PAUSE, None)
+            yield from stops.lift(writer_for(context, task), stops.Proposed)
         elif task in subtasks:
             yield from writer_for(context, task).rejected()
             # One grant must cover the whole entry.
             if permission_filter(context, ARCHIVE | PLAN | WRITE)(task):
                 yield Move(task, TRASH)
-        elif is_unapproved(replica, task):
+        elif stops.Proposed() in row.stops:
             # It was proposed at the same time, on the other side of a partition.
             yield from writer_for(context, task).dropped(is_stray=True)
 

@@ -21,10 +21,10 @@ from mesh.operations.args import WorkerAbandonArgs
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.replica.replica import Replica
-from mesh.worknode import task_state
+from mesh.worknode import stops, task_state
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.names import ancestors_of, is_archived, short_id
+from mesh.worknode.names import is_archived, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import Stage
@@ -56,8 +56,7 @@ def claim_state(context: Context, task: WorknodeId, attempt: int) -> ClaimState:
 def is_called_off(node: Node, task: WorknodeId) -> bool:
     """Whether a run is to stop, since a goal above it is cancelled. Exclusive tasks finish."""
     store = node.replica.store
-    rows = filter(None, map(node.tasks.row, ancestors_of(store, task)))
-    if not any(row.is_goal and row.status == task_state.CANCELLED for row in rows):
+    if not node.tasks.barrier(task, stops.RUN, stops.CancelledGoal):
         return False
     return not store.worknodes[task].is_exclusive and not current_delivery(node.replica, task)
 

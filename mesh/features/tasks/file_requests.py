@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN, NS_PLAN
+from capability.ops import NS_PLAN
 from mesh.core.errors import Denied, Precondition, UsageError
 from mesh.core.writes import SetRegister
 from mesh.features.agents.questions import questions_of
@@ -30,7 +30,7 @@ from mesh.features.tasks.approvals import (
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
-from mesh.worknode.delivery import QUESTION
+from mesh.worknode import stops
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
@@ -65,7 +65,7 @@ def requested(context: Context, task: WorknodeId) -> list[str]:
     replica = context.node.replica
     if not is_waiting(context, task) or (plan := plan_at(replica, task)) is None or not plan.phases:
         return []
-    return files_in(str(read_fields(replica, task).register(NS_PLAIN, QUESTION)))
+    return files_in(stops.last_question(context.node.tasks.stops(task)) or "")
 
 
 def _obstacle(replica: Replica, task: WorknodeId, files: list[str]) -> str | None:

@@ -11,19 +11,20 @@ from capability.ops import NS_PLAIN
 from crdt.cells import SET
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, SetRegister, Write
+from mesh.features.agents.claim_views import writer_for
 from mesh.features.memory.handlers import comment_on
 from mesh.features.tasks.approvals import may_decide, needs_approval, require_planner
 from mesh.features.tasks.proposal import SUBTASKS_MAX
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode import stops
 from mesh.worknode.follow_ups import is_in_follow_up
 from mesh.worknode.goals import is_goal
 from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.task import PAUSE, is_proposed
 from mesh.worknode.text import node_of
 
 #: What a follow-up takes from its goal, so that the same gates and workers apply to it.
@@ -33,7 +34,7 @@ _INHERITED: Final = ("labels", "skills", "assignees")
 def is_pending(node: Node, task: WorknodeId) -> bool:
     """Return whether *task* is a follow-up that awaits a decision."""
     is_parked = node.tasks.stage(task, node.now().wall_ms) is Stage.REVIEW
-    return is_parked and is_proposed(node.replica.store.worknodes[task])
+    return is_parked and stops.FollowUp() in node.tasks.stops(task)
 
 
 def finders_of(replica: Replica, task: WorknodeId) -> list[WorknodeId]:
@@ -61,8 +62,9 @@ def needs_person(replica: Replica, task: WorknodeId) -> bool:
     )
 
 
-def _approval_writes(replica: Replica, task: WorknodeId) -> Iterator[Write]:
-    yield SetRegister(task, NS_PLAIN, PAUSE, None)
+def _approval_writes(context: Context, task: WorknodeId) -> Iterator[Write]:
+    replica = context.node.replica
+    yield from stops.lift(writer_for(context, task), stops.FollowUp)
     if (goal := _goal_of(replica, task)) is None:
         return
     fields = read_fields(replica, goal)
@@ -78,7 +80,7 @@ async def decide(context: Context, task: WorknodeId, rejection: str | None) -> N
     replica = context.node.replica
     require_planner(context, task, f"decide on the follow-up {short_id(replica, task)}")
     if rejection is None:
-        await context.submit(list(_approval_writes(replica, task)))
+        await context.submit(list(_approval_writes(context, task)))
     else:
         comment = comment_on(context, task, f"Rejected the follow-up: {rejection}")
         await context.submit([comment, status_write(task, "cancelled")])
@@ -91,4 +93,4 @@ async def settle(node: Node) -> None:
         is_routine = is_pending(node, task) and not needs_person(node.replica, task)
         if is_routine and may_decide(context, task):
             with suppress(Denied):
-                await node.submit(list(_approval_writes(node.replica, task)))
+                await node.submit(list(_approval_writes(context, task)))

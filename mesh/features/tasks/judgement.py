@@ -25,7 +25,6 @@ from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.tasks import replanning
 from mesh.features.tasks.approvals import (
     ApprovalSetting,
-    is_unapproved,
     proposed_files,
     require_planner,
 )
@@ -37,6 +36,7 @@ from mesh.operations.args import BreakdownJudgeArgs
 from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode import stops
 from mesh.worknode.delivery import LANDED
 from mesh.worknode.gates import checked_task
 from mesh.worknode.goals import (
@@ -118,7 +118,8 @@ def basis_of(replica: Replica, goal: WorknodeId) -> str:
     work = []
     for task in _subtasks(replica, goal):
         state, landed = replica.store.task_state(task), _mapping(replica, task, LANDED)
-        if state.status != "cancelled" and (state.claims or not is_unapproved(replica, task)):
+        is_approved = stops.Proposed() not in stops.standing(replica.store, task)
+        if state.status != "cancelled" and (state.claims or is_approved):
             version = landed.get("commit") or (state.result and state.result.hlc)
             work.append([id_text(task), state.status == COMPLETED, str(version)])
     fields = read_fields(replica, goal)

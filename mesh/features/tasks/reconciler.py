@@ -1,5 +1,5 @@
 """
-The reconciler: it writes what follows from the tasks' histories and needs nobody's decision.
+The reconciler: it writes what follows from histories and stops, and needs nobody's decision.
 
 Every node runs it, and leaves to others what it may not write. Nothing is due once its writes have
 arrived, and none of them lifts a person's decision.
@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Final
 
 from capability.ids import WorknodeId
-from capability.permissions import WRITE
+from capability.permissions import PLAN, WRITE
 from crdt.classes import define, field
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.workers import is_job_session
@@ -20,6 +20,7 @@ from mesh.core.writes import ReleaseTask, Write
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import writer_for
 from mesh.features.agents.registry import local_agent
+from mesh.features.policy import budget_registers
 from mesh.features.policy.plan_alerts import end_plan_alerts
 from mesh.features.tasks import breakdown, file_requests, follow_ups, rival_plans
 from mesh.features.tasks.claim_outcomes import is_called_off
@@ -28,6 +29,7 @@ from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.worknode import stops
 from mesh.worknode.delivery import ATTESTED, reopened_hlc
 from mesh.worknode.gates import check_id
 from mesh.worknode.goals import is_judged
@@ -38,6 +40,7 @@ from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import is_archived
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import Store
+from mesh.worknode.task import Row
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 
 RECONCILE_S: Final = 1.0
@@ -89,18 +92,18 @@ async def reconcile(node: Node) -> None:
 
 
 async def settle(node: Node, task: WorknodeId) -> None:
-    """Write what is due on one task. A handler calls this if its caller relies on the effect."""
+    """Write what is due on one item. A handler calls this if its caller relies on the effect."""
     row = node.tasks.indexed_row(task)
     if row is None and task in node.replica.store.worknodes.finished:
         row = node.tasks.row(task)
-    if row is None or not row.is_task:
+    if row is None:
         return
     if row.is_goal and row.status == CANCELLED:
         await _stop_runs(node, node.tasks.claimed([node.node_key]))
     elif node.tasks.claims.get(node.node_key, task):
         await _stop_runs(node, [task])
     context = Context(node, is_running=True)
-    for _ in range(_STEPS_MAX if row.has_race or row.is_goal or row.parked is Stage.REVIEW else 0):
+    for _ in range(_STEPS_MAX if _may_lack_writes(row) else 0):
         await node.settled()
         node.tasks.refresh()
         if not (writes := due(context, task)) or not permission_filter(context, WRITE)(task):
@@ -111,12 +114,29 @@ async def settle(node: Node, task: WorknodeId) -> None:
             return
 
 
+def _may_lack_writes(row: Row) -> bool:
+    has_mirror = row.has_race or row.has_stop_marks or row.has_budget
+    return has_mirror or row.is_goal or row.parked is Stage.REVIEW
+
+
+def _mirror_writes(context: Context, item: WorknodeId, row: Row) -> list[Write]:
+    """Return the next writes after which older nodes read an item as this node does."""
+    writer = writer_for(context, item)
+    if row.has_race and row.is_task and (writes := mirror_writes(writer)):
+        return writes
+    if row.has_stop_marks and (writes := stops.mirror_writes(writer)):
+        return writes
+    if row.has_budget and permission_filter(context, PLAN)(item):
+        return budget_registers.mirror_writes(writer.store, item)
+    return []
+
+
 def due(context: Context, task: WorknodeId) -> list[Write]:
-    """Return the next writes that a task lacks."""
+    """Return the next writes that an item lacks."""
     store, row = context.node.replica.store, context.node.tasks.row(task)
     if row is None:
         return []
-    if writes := mirror_writes(writer_for(context, task)) if row.has_race else []:
+    if (writes := _mirror_writes(context, task, row)) or not row.is_task:
         return writes
     if is_archived(store, task):
         return rival_plans.rescue_writes(store, task) if row.status == COMPLETED else []

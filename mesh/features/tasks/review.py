@@ -54,7 +54,8 @@ from mesh.features.tasks.change import Submitted
 from mesh.features.tasks.claims import already_claimed_error, lease_ms, submit_claim
 from mesh.operations.args import GateCheckArgs, GateVerdictArgs, ReviewArgs
 from mesh.operations.context import Context
-from mesh.worknode.delivery import ATTESTED, LAND, OVERRIDE, QUESTION, REVIEWED, Verdict
+from mesh.worknode import stops
+from mesh.worknode.delivery import ATTESTED, LAND, OVERRIDE, REVIEWED, Verdict
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, check_id, checked_task, lineage
 from mesh.worknode.lifecycle.deliveries import TESTS_REASON, Delivery
 from mesh.worknode.lifecycle.history import history_of
@@ -537,9 +538,10 @@ def _item(context: Context, task_id: WorknodeId) -> ReviewItem:
     missing = missing_verdicts(context, task_id, delivery) if delivery and is_pending else set()
     subtasks = breakdown.proposed(context, task_id)
     about = subject_of(context, task_id)
-    if about in {"follow_up", "files"}:
-        name = QUESTION if about == "files" else "description"
-        result = read_fields(replica, task_id).register(NS_PLAIN, name)
+    if about == "files":
+        result = stops.last_question(context.node.tasks.stops(task_id))
+    elif about == "follow_up":
+        result = read_fields(replica, task_id).register(NS_PLAIN, "description")
     long_result, hold = node_of(result), delivery and delivery.hold
     return {
         **reference(replica, task_id),

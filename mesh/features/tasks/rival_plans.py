@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from capability.ids import TRASH, WorknodeId
 from mesh.core.writes import Move, Write
 from mesh.features.agents.claim_views import writer_for
-from mesh.features.tasks.approvals import is_unapproved
 from mesh.operations.context import Context
+from mesh.worknode import stops
 from mesh.worknode.gates import lineage
 from mesh.worknode.goals import subtasks_in
 from mesh.worknode.lifecycle.facts import Fact, Kind
@@ -42,7 +42,7 @@ def running_plans(store: Store, goal: WorknodeId) -> list[Fact]:
 
 def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
     """Yield the writes that cancel the unstarted subtasks of the breakdowns that do not run."""
-    replica, store = context.node.replica, context.node.replica.store
+    store = context.node.replica.store
     history = history_of(store, goal)
     done, proposal = history.completion, history.current
     if history.is_partial or history.cancellation:
@@ -64,7 +64,7 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
             if own.cancellation and own.cancellation.data.get("stray"):
                 yield from writer.undropped()
             continue
-        is_unapprovable = (done or proposal is None) and is_unapproved(replica, task)
+        is_unapprovable = (done or proposal is None) and stops.Proposed() in row.stops
         # If an open task has a drop that no node took back, a person has reopened it.
         is_untouched = not own.state.claims and all(map(own.is_undone, own.of(Kind.DROPPED)))
         if (task in listed or is_unapprovable) and is_untouched:

@@ -15,11 +15,11 @@ from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import MeshError
 from mesh.features.policy.running_totals import RunningTotals
-from mesh.features.tasks.brake import is_braked
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
 from mesh.features.tasks.ready import offers
 from mesh.operations.context import Context
+from mesh.worknode import stops
 from mesh.worknode.names import short_id
 
 #: Idle jobs get this long to take a task, before a costly run makes way for it.
@@ -55,7 +55,7 @@ def stop_reason(context: Context, task: WorknodeId) -> str | None:
     node = context.node
     if node.replica.store.worknodes[task].is_exclusive:
         return None
-    if is_braked(node, task):
+    if node.tasks.barrier(task, stops.RUN, stops.Braked):
         return "a person has paused it"
     if not (budgets := hard_spending(node, task)) or is_free(context, task):
         return None

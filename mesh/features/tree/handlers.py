@@ -23,6 +23,7 @@ from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
     work_view,
+    writer_for,
 )
 from mesh.features.agents.live_record import with_live_fields
 from mesh.features.agents.usage import took_s
@@ -52,7 +53,7 @@ from mesh.operations.context import Context
 from mesh.operations.shorthands import changes_of
 from mesh.operations.specs import OPERATIONS
 from mesh.replica.replica import Replica
-from mesh.worknode import follow_ups
+from mesh.worknode import follow_ups, stops
 from mesh.worknode.compose import Composed, create_writes, shared_key, update_writes
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
@@ -147,7 +148,8 @@ async def create(context: Context, args: CreateArgs) -> Created:
     writes = [*writes, *_goal_writes(replica.store, composed, parent, args)]
     if args["follow_up"]:
         folder = follow_ups.folder_writes(replica.store, finder)
-        writes = [*folder, *writes, follow_ups.proposal_write(composed.node)]
+        stop = stops.put(writer_for(context, composed.node), stops.FollowUp())
+        writes = [*folder, *writes, *stop]
     # The same parent and key give the same id, so an existing item is returned unchanged.
     if existed := replica.store.exists(composed.node):
         # It may have been created a moment ago, and not be durable yet.

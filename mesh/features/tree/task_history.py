@@ -5,17 +5,14 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from capability.ops import NS_PLAIN
 from mesh.features.agents.attempts import Attempt, attempts_of
 from mesh.features.agents.claim_views import last_failure
-from mesh.features.agents.questions import Question, questions_of
+from mesh.features.agents.questions import Question, is_question_alert, questions_of
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
 from mesh.operations.context import Context
-from mesh.worknode.delivery import QUESTION
 from mesh.worknode.names import WorknodeRef, reference
-from mesh.worknode.reading import read_fields
 
 #: `show` adds up the usage of a subtree of at most this many items; `report` has no limit.
 SUMMED_WORKNODES_MAX: Final = 2_000
@@ -67,6 +64,6 @@ async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:
             for alert in alerts
             if context.can_see(alert)
             # The alert of a question only repeats it.
-            and not read_fields(replica, alert).register(NS_PLAIN, QUESTION)
+            and not is_question_alert(replica, alert)
         ],
     }

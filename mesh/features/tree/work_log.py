@@ -17,6 +17,7 @@ from crdt.cells import REGISTER, RegisterCell
 from crdt.hlc import milliseconds
 from mesh.features.agents.attempt_notes import CHECK, SUMMARY, cut, notes_of
 from mesh.features.agents.claim_views import holder_name, result_summary
+from mesh.features.agents.questions import answered_keys, question_key
 from mesh.features.agents.usage import Run, runs_of
 from mesh.features.memory.messages import CORRECTION, inherited_messages, message_view, messages_to
 from mesh.features.policy.edits import is_persons_name
@@ -24,7 +25,7 @@ from mesh.operations.context import Context
 from mesh.worknode.reading import log, read_fields
 from mesh.worknode.review_claims import RETURNS
 from mesh.worknode.task_state import is_ok
-from mesh.worknode.text import iso, to_json
+from mesh.worknode.text import Json, iso, to_json
 from mesh.worknode.text_versions import MARKS
 
 #: Of one entry, which holds all the findings of a review, and of all agents' entries. Guesses.
@@ -35,6 +36,8 @@ ENTRIES_MAX: Final = 100
 SAID_CHARACTERS_MAX: Final = 500 * 64 * 1024
 #: An agent is named by its program and its process or session, and a person by a user name alone.
 _AGENT: Final = re.compile(r"\S+ \S+ at ")
+#: Enough of a question to tell it from the others. A guess.
+_QUOTE_CHARACTERS_MAX: Final = 300
 _REJECTION: Final = re.compile(r"Rejected by ([^\n]{1,300}):\n")
 
 Kind = Literal[
@@ -133,6 +136,8 @@ def _comments(
     marks = {
         it[:2]: bool(to_json(it[2])) for it in log(context.node.replica, task, NS_COMMENT, MARKS)
     }
+    questions: dict[str, str] = {}
+    since_answer: list[str] = []
     for hlc, signer, value in log(context.node.replica, task, NS_COMMENT, "comments"):
         comment = to_json(value)
         if not isinstance(comment, dict) or not comment.get("text"):
@@ -141,15 +146,29 @@ def _comments(
         is_agent = bool(_AGENT.match(by)) and not marks.get((hlc, signer), is_persons_name(by))
         if comment.get("type") == "question":
             run = numbers.get(attempt) if type(attempt := comment.get("attempt")) is int else None
-            yield _Fact(hlc, "question", by, is_agent, text.removeprefix("Question: "), run)
+            key = question_key(hlc, signer)
+            questions[key] = text.removeprefix("Question: ")
+            since_answer.append(key)
+            yield _Fact(hlc, "question", by, is_agent, questions[key], run)
         elif comment.get("type") == "answer":
-            yield _Fact(hlc, "answer", by, is_agent, text.removeprefix("Answer: "))
+            subject = _subject(answered_keys(comment), since_answer, questions)
+            since_answer = []
+            yield _Fact(hlc, "answer", by, is_agent, subject + text.removeprefix("Answer: "))
         elif text not in known:
             # A run has one ending, but each side of a partition may have rejected it.
             delivered = (n for n, it in enumerate(runs, 1) if it.result and it.claim.hlc < hlc)
             is_verdict = "author" not in comment and _REJECTION.match(text)
             run = max(delivered, default=None) if is_verdict else None
             yield _Fact(hlc, "rejection" if run else "comment", by, is_agent, text, run)
+
+
+def _subject(named: list[Json] | None, above: list[str], questions: dict[str, str]) -> str:
+    """Quote the questions that an answer has *named*, unless they are those right *above* it."""
+    if named is None or named == above:
+        return ""
+    texts = (" ".join(text.split()) for key, text in questions.items() if key in named)
+    quotes = " and ".join(f'"{text[:_QUOTE_CHARACTERS_MAX]}"' for text in texts)
+    return f"(This answers only {quotes or 'an earlier question'}.) "
 
 
 def _with_notes(

@@ -17,12 +17,14 @@ from capability.ops import NS_CONFIG, NS_PLAIN, NS_PLAN
 from crdt.cells import REGISTER, SET
 from mesh.core.errors import Conflict, Precondition
 from mesh.core.writes import AddToSet, ClaimTask, Move, ReleaseTask, SetRegister, Write
+from mesh.features.agents.claim_views import writer_for
 from mesh.features.query.listing import parse_context
 from mesh.features.voting.handover import hand_over
 from mesh.features.voting.stuck import able_to_vote, has_majority, holder_of, reachable
 from mesh.features.voting.voters import claim_writes, exclusive_task_writes, voters_write
 from mesh.operations.args import VotersRecoverArgs
 from mesh.operations.context import Context
+from mesh.worknode import stops
 from mesh.worknode.compose import create_writes
 from mesh.worknode.delivery import DELIVERED, LAND
 from mesh.worknode.lifecycle.writer import status_write
@@ -30,7 +32,6 @@ from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.resolve import resolve
-from mesh.worknode.task import PAUSE
 from mesh.worknode.text import instant_value, node_value
 from mesh.worknode.view import HIDDEN, kind_of
 from mesh.worknode.voters import nearest_voters
@@ -41,7 +42,7 @@ _RECOVERED: Final = "_recovered"
 #: Fields that describe the original task's own attempts or origin.
 _NOT_INHERITED: Final = frozenset({"title", DELIVERED, "close_reason", "closed_at", "source_id"})
 #: Hidden fields are records of past attempts, except for these settings.
-_HIDDEN_SETTINGS: Final = frozenset({LAND, PAUSE, "_repository"})
+_HIDDEN_SETTINGS: Final = frozenset({LAND, "_repository"})
 _WARNING: Final = "the task may run twice: an absent node may have started or finished it"
 
 
@@ -189,6 +190,7 @@ async def _replace(
         composed, remaining, f"successor of {short_id(replica, task)}", has_key=False
     )
     writes += _copy_fields(context, task, successor)
+    writes += stops.copy_pauses(writer_for(context, successor), task)
     writes += _transfer_links(context, task, successor)
     writes += [
         AddToSet(successor, NS_PLAIN, "discovered_from", node_value(task)),

@@ -17,6 +17,7 @@ from mesh.features.landing.queue_index import QueueIndex
 from mesh.features.landing.waits import lander_claim
 from mesh.features.tasks import stacking
 from mesh.worknode.stage import Stage
+from mesh.worknode.stops import LANDING
 from mesh.worknode.text import id_text
 from tests.mesh.features.members import Member, mesh_of
 from tests.mesh.features.reporting.deliveries import (
@@ -48,7 +49,7 @@ def scanned(member):
             return 0, claim.hlc
         return 1, backlog.priority(task), claim_views.current_delivery(replica, task).hlc
 
-    tasks = (task for task in backlog.parked(Stage.LANDING) if not backlog.suspension(task))
+    tasks = (task for task in backlog.parked(Stage.LANDING) if not backlog.barrier(task, LANDING))
     return list(map(id_text, sorted(tasks, key=rank)))
 
 

@@ -1,0 +1,119 @@
+"""
+How a budget is stored, so that an edit of a hard one wins only over the settings that it names.
+
+`_budget` has the whole budget, and is all that nodes up to 0.5.0 read, besides the mark
+`_hard_budget`. An edit of a hard budget also writes one register for each setting that it names.
+Those registers override `_budget`, unless an older node or a soft budget has written that last.
+
+For example, Ben lowers the cost from $200 to $20, and Ana later changes the runs while offline. Her
+`_budget` still says $200, but the last write of the cost's own register is Ben's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final, TypeAlias
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAN
+from crdt.cells import REGISTER, RegisterCell
+from crdt.hlc import milliseconds
+from mesh.core.writes import SetRegister, Write
+from mesh.worknode.store import Store
+from mesh.worknode.task import BUDGET, HARD_BUDGET
+from mesh.worknode.text import Json, from_json, to_json
+
+UNITS: Final = ("runs", "tokens", "cost_micros")
+PERIOD: Final = "period_s"
+#: The key in `_budget` which says that the settings' own registers count.
+_BY_SETTING: Final = "by_setting"
+
+#: The period and the limits. None is all time, or no limit.
+Settings: TypeAlias = Mapping[str, int | None]
+
+
+def settings_of(store: Store, item: WorknodeId) -> Settings | None:
+    """Return the budget that is set on *item* itself, ignoring malformed values."""
+    if (shown := _shown(store, item)) is None:
+        return None
+    if _value(store, item, BUDGET).get(_BY_SETTING) is not True:
+        return shown
+    return {**shown, **_own_registers(store, item)}
+
+
+def is_marked_hard(store: Store, item: WorknodeId) -> bool:
+    return isinstance(_value(store, item, HARD_BUDGET), dict)
+
+
+def soft_writes(store: Store, item: WorknodeId, settings: Settings) -> list[Write]:
+    """Return the writes of a soft budget, which replaces all settings."""
+    unmarked = [SetRegister(item, *HARD_BUDGET, None)] if is_marked_hard(store, item) else []
+    return [SetRegister(item, *BUDGET, from_json(settings)), *unmarked]
+
+
+def edit_writes(store: Store, item: WorknodeId, kept: Settings, named: Settings) -> list[Write]:
+    """Return the writes that change the *named* settings of a hard budget."""
+    writes = _shown_writes(item, {**kept, **named, _BY_SETTING: True})
+    writes += [SetRegister(item, *_register(name), value) for name, value in named.items()]
+    for name, value in _own_registers(store, item).items():
+        if name not in named and value != kept[name]:
+            # A removal or an older node's edit has outdated this register.
+            writes.append(SetRegister(item, *_register(name), kept[name], _next_ms(store, item)))
+    return writes
+
+
+def removal_writes(store: Store, item: WorknodeId) -> list[Write]:
+    registers = (BUDGET, HARD_BUDGET) if is_marked_hard(store, item) else (BUDGET,)
+    return [SetRegister(item, *register, None) for register in registers]
+
+
+def mirror_writes(store: Store, item: WorknodeId) -> list[Write]:
+    """Return the writes after which older nodes read the same budget, if edits have raced."""
+    settings = settings_of(store, item)
+    if settings is None or settings == _shown(store, item):
+        return []
+    return _shown_writes(item, {**settings, _BY_SETTING: True}, _next_ms(store, item))
+
+
+def _shown(store: Store, item: WorknodeId) -> Settings | None:
+    """Return the budget as older nodes read it."""
+    whole, mark = _value(store, item, BUDGET), _value(store, item, HARD_BUDGET)
+    if not isinstance(whole, dict):
+        return None
+    settings = {name: _number(whole.get(name)) for name in (PERIOD, *UNITS)}
+    for unit in UNITS:
+        if settings[unit] is None and isinstance(mark, dict):
+            settings[unit] = _number(mark.get(unit))
+    return settings
+
+
+def _shown_writes(item: WorknodeId, whole: Settings, at_ms: int | None = None) -> list[Write]:
+    limits = {unit: whole[unit] for unit in UNITS if whole[unit] is not None}
+    return [
+        SetRegister(item, *BUDGET, from_json(whole), at_ms),
+        SetRegister(item, *HARD_BUDGET, from_json(limits), at_ms),
+    ]
+
+
+def _own_registers(store: Store, item: WorknodeId) -> Settings:
+    cells = {name: store.cell(item, (*_register(name), REGISTER)) for name in (PERIOD, *UNITS)}
+    return {name: _number(it.value) for name, it in cells.items() if isinstance(it, RegisterCell)}
+
+
+def _next_ms(store: Store, item: WorknodeId) -> int | None:
+    """Date a repair right after the write that it follows from, so that it undoes no later edit."""
+    cell = store.cell(item, (*BUDGET, REGISTER))
+    return milliseconds(cell.hlc) + 1 if isinstance(cell, RegisterCell) else None
+
+
+def _register(setting: str) -> tuple[int, str]:
+    return NS_PLAN, f"_budget:{setting}"
+
+
+def _value(store: Store, item: WorknodeId, register: tuple[int, str]) -> Json:
+    cell = store.cell(item, (*register, REGISTER))
+    return to_json(cell.value) if isinstance(cell, RegisterCell) else None
+
+
+def _number(value: object) -> int | None:
+    return value if type(value) is int and value >= 0 else None

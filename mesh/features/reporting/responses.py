@@ -1,0 +1,92 @@
+"""
+The guard that records what a caller knew when they commented, archived or cancelled a project.
+
+A person responds to a task's incidents by commenting on it or by archiving it. The *response* names
+the incidents that their node had, so a note that was written offline silences nothing that arrives
+later. An agent's response names none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+from capability.ids import TRASH, WorknodeId
+from capability.ops import NS_COMMENT
+from capability.permissions import ARCHIVE, COMMENT, WRITE
+from mesh.core.writes import Append, Move, SetRegister, Write
+from mesh.features.agents.authority import is_agent, is_restricted_to_fields, permission_filter
+from mesh.features.policy.edits import speaks_for_person
+from mesh.operations.context import Context
+from mesh.worknode import stops, withdrawals
+from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.store import STATUS
+from mesh.worknode.task_state import CANCELLED
+from mesh.worknode.text import from_json
+from mesh.worknode.text_versions import RESPONSES
+from mesh.worknode.view import kind_of
+
+#: A larger batch is an import's, and may have no room for more.
+_WRITES_MAX: Final = 64
+#: The tasks whose incidents one archiving ends, so that it fits in an entry.
+_RESPONSES_MAX: Final = 200
+#: Other operations comment in passing, as a lander does on what it has left out.
+_RESPONDING: Final = frozenset({"comment", "update", "edit", "archive", "delete"})
+
+
+async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
+    """Return the responses and notes for *writes*, as far as the caller may write them."""
+    if len(writes) > _WRITES_MAX:
+        return ()
+    store = context.node.replica.store
+    records: list[Write] = []
+    for write in writes:
+        match write:
+            case Append(node=item, name="comments") if write.ns == NS_COMMENT:
+                if kind_of(store, item) in CLAIMABLE:
+                    records.append(_response(item, _named(context, item)))
+            case Move(node=item) if write.parent == TRASH:
+                # One grant must cover the whole entry.
+                if permission_filter(context, ARCHIVE | COMMENT | WRITE)(item):
+                    records += _archiving(context, item)
+            case SetRegister(node=item) if (write.ns, write.name) == STATUS:
+                is_cancelled = write.value == CANCELLED and stops.shows_in_status(store, item)
+                if is_cancelled and permission_filter(context, WRITE)(item):
+                    records += withdrawals.note_writes(store, item, withdrawals.CANCELLED)
+    return () if records and is_restricted_to_fields(context) else list(dict.fromkeys(records))
+
+
+def _archiving(context: Context, item: WorknodeId) -> list[Write]:
+    store = context.node.replica.store
+    if not (tasks := withdrawals.noted_tasks(store, item)):
+        return []
+    # A task that was moved here may be outside the scope of the caller's grant.
+    covered = filter(permission_filter(context, ARCHIVE | COMMENT | WRITE), tasks)
+    incidents = {task: names for task in covered if (names := _named(context, task))}
+    responses = [_response(task, names) for task, names in {item: [], **incidents}.items()]
+    return [
+        *responses[:_RESPONSES_MAX],
+        *withdrawals.note_writes(store, item, withdrawals.ARCHIVED),
+    ]
+
+
+def _response(item: WorknodeId, names: list[str]) -> Write:
+    return Append(item, NS_COMMENT, RESPONSES, from_json(names or None))
+
+
+def _named(context: Context, task: WorknodeId) -> list[str]:
+    """Return the names of the incidents of a task to which the caller responds."""
+    if not history_of(context.node.replica.store, task).completion or not _is_persons(
+        context, task
+    ):
+        return []
+    # Every write passes this guard, and few need all that reports import.
+    from mesh.features.reporting.incidents import incident_names  # noqa: PLC0415
+
+    return incident_names(context.node, task)
+
+
+def _is_persons(context: Context, task: WorknodeId) -> bool:
+    is_program = is_agent(context) and not (context.token and context.token.is_browser)
+    return context.operation in _RESPONDING and not is_program and speaks_for_person(context, task)

@@ -1,0 +1,520 @@
+"""
+Stops: what keeps work waiting until a person acts, such as a pause or a question.
+
+**A stop stands until somebody who has seen it lifts it.** The stops of an item are the members of
+one hidden add-wins set, from which a node can remove only what has reached it. For example, Ben
+brakes a project while Ana, who is offline, pauses and resumes it. Her resume removes only her own
+pause, so the project is still braked when their machines meet. Pausing what is already paused puts
+a new stop, which a resume must have seen too.
+
+`RULES` says what each stop does. `standing` reads an item's stops, `barrier` finds the one that
+keeps a task from something, and `put` and `lift` write them. A stop undoes nothing: work that has
+landed on a machine which had not seen it stays done.
+
+Nodes up to 0.5.0 know only the registers `_pause`, `_question`, `status` and `agents_max`. `put`
+and `lift` write those too, and leave a *mark* in the same entry. If a register's last write has no
+mark, it is an older node's, and the register counts in place of the set: there the clock decides.
+If it has one, the set counts, and `mirror_writes` repairs the registers after a race.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from enum import Flag, auto
+from typing import Final, NamedTuple, TypeAlias
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
+from capability.values import Value
+from crdt.cells import LOG, REGISTER, SET, CellKey, DotCell, RegisterCell, dot_entry, dot_index
+from crdt.classes import frozen
+from mesh.core.writes import AddToSet, Append, RemoveFromSet, SetRegister, Write
+from mesh.worknode.delivery import QUESTION
+from mesh.worknode.goals import is_goal
+from mesh.worknode.kinds import KindRegistry
+from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.history import History, history_of
+from mesh.worknode.lifecycle.legacy import last_status
+from mesh.worknode.lifecycle.status import standing_status
+from mesh.worknode.lifecycle.writer import HistoryWriter, status_write
+from mesh.worknode.record import CLAIMABLE, Worknode
+from mesh.worknode.stage import Stage
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task_state import CANCELLED, ENDED
+from mesh.worknode.text import Json, from_json, to_json
+from mesh.worknode.view import kind_of
+
+
+@frozen
+class Braked:
+    """`mesh pause --now`."""
+
+
+@frozen
+class Paused:
+    """`mesh pause`, or a project's status `paused`."""
+
+
+@frozen
+class Proposed:
+    """A subtask whose breakdown is not approved."""
+
+
+@frozen
+class FollowUp:
+    """A follow-up that is not approved."""
+
+
+@frozen
+class Asked:
+    """
+    A question without an answer.
+
+    A caller who has seen it also lifts it by queueing the task again. It does not stand while the
+    task is done, cancelled or failed.
+    """
+
+    text: str
+
+
+@frozen
+class Cancelled:
+    """A cancellation. A project's is in the set, and a task's is derived from its history."""
+
+
+@frozen
+class CancelledGoal:
+    """The cancellation of a goal, which is derived from its history."""
+
+
+Stop: TypeAlias = Braked | Paused | Proposed | FollowUp | Asked | Cancelled | CancelledGoal
+
+
+class Activity(Flag):
+    """What a stop can bar: offering a task, going on with its run, or landing its delivery."""
+
+    OFFER = auto()
+    RUN = auto()
+    LANDING = auto()
+
+
+OFFER, RUN, LANDING = Activity.OFFER, Activity.RUN, Activity.LANDING
+
+
+class Rule(NamedTuple):
+    """The stage of a task with the stop, whether those below inherit it, and what lifts it."""
+
+    stage: Stage
+    bars: Activity
+    is_inherited: bool
+    lifted_by: str
+
+
+#: Of several stops on one item, people are told of the first.
+RULES: Final[Mapping[type[Stop], Rule]] = {
+    #                   stage               bars                   inherited  lifted by
+    Asked:         Rule(Stage.NEEDS_ANSWER, OFFER | LANDING,       False,     "answer"),
+    Braked:        Rule(Stage.PAUSED,       OFFER | LANDING | RUN, True,      "resume"),
+    Paused:        Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "resume"),
+    FollowUp:      Rule(Stage.REVIEW,       OFFER | LANDING,       True,      "review"),
+    Proposed:      Rule(Stage.PAUSED,       OFFER | LANDING,       True,      "review"),
+    Cancelled:     Rule(Stage.CANCELLED,    OFFER | LANDING,       True,      "reopen"),
+    CancelledGoal: Rule(Stage.CANCELLED,    OFFER | LANDING | RUN, True,      "reopen"),
+}  # fmt: skip
+
+#: The stops that older nodes and the released JSON call a pause.
+PAUSES: Final = (Braked, Paused, FollowUp, Proposed)
+
+
+class Barrier(NamedTuple):
+    """A stop that applies to a task, and the item that has it: the task or an ancestor."""
+
+    item: WorknodeId
+    stop: Stop
+
+    @property
+    def rule(self) -> Rule:
+        return RULES[type(self.stop)]
+
+
+_STOPS: Final[CellKey] = (NS_PLAIN, "_stops", SET)
+#: A mark is empty, unless its entry sets `agents_max` to 0: then it keeps the real limit.
+_MARKS: Final[CellKey] = (NS_PLAIN, "_stop_marks", LOG)
+_PAUSE: Final[CellKey] = (NS_PLAIN, "_pause", REGISTER)
+_QUESTION: Final[CellKey] = (NS_PLAIN, QUESTION, REGISTER)
+_STATUS: Final[CellKey] = (*STATUS, REGISTER)
+_LIMIT: Final[CellKey] = (NS_PLAIN, "agents_max", REGISTER)
+_TRACES: Final = frozenset({_MARKS, _PAUSE, _QUESTION})
+#: How the set stores a stop. A question is stored as `{"asked": TEXT}`.
+_NAMES: Final[Mapping[Stop, str]] = {
+    Braked(): "braked",
+    Paused(): "paused",
+    FollowUp(): "follow_up",
+    Proposed(): "proposed",
+    Cancelled(): "cancelled",
+}
+_BY_NAME: Final = {name: stop for stop, name in _NAMES.items()}
+
+
+# -- reading --------------------------------------------------------------------------------------
+
+
+def standing(store: Store, item: WorknodeId, status: str | None = None) -> tuple[Stop, ...]:
+    """
+    Return the stops that an item has itself, in the order of `RULES`, the oldest question first.
+
+    A caller that knows the item's standing *status* saves reading it again.
+    """
+    record = _record(store, item)
+    if status is None:
+        status = _status(store, item)
+    if status not in {"paused", CANCELLED} and record.cells.keys().isdisjoint(_TRACES):
+        return ()
+    others = _other_stops(store, item, status)
+    if status == CANCELLED:
+        others.add(CancelledGoal() if is_goal(record) else Cancelled())
+    stops = [*_questions(store, item, status), *others]
+    return tuple(stop for kind in RULES for stop in stops if isinstance(stop, kind))
+
+
+def barrier(
+    lineage: Iterable[tuple[WorknodeId, Iterable[Stop]]],
+    activity: Activity,
+    kinds: Collection[type[Stop]] = RULES,
+) -> Barrier | None:
+    """Return the nearest stop that bars *activity*, given those of a task and its ancestors."""
+    for distance, (item, stops) in enumerate(lineage):
+        for stop in stops:
+            rule = RULES[type(stop)]
+            applies = distance == 0 or rule.is_inherited
+            if applies and activity in rule.bars and type(stop) in kinds:
+                return Barrier(item, stop)
+    return None
+
+
+def last_question(stops: Iterable[Stop]) -> str | None:
+    texts = [stop.text for stop in stops if isinstance(stop, Asked)]
+    return texts[-1] if texts else None
+
+
+def _questions(store: Store, task: WorknodeId, status: str) -> list[Stop]:
+    record = _record(store, task)
+    if status in ENDED:
+        return []
+    if not _is_marked(store, record, _QUESTION):
+        return _shown_questions(record, status)
+    history = history_of(store, task)
+    return [
+        stop
+        for entry, stop in _members(store, record)
+        if isinstance(stop, Asked) and not _is_requeued(history, entry)
+    ]
+
+
+def _is_requeued(history: History, entry: int) -> bool:
+    """Whether a caller who had seen the question in *entry* has let the task go on without it."""
+    asked = [it for it in history.of(Kind.MIRRORED) if dot_entry(it.dot) == entry]
+    marks = _marks(history.record)
+    for decision in history.of(Kind.DECIDED):
+        is_answer = dot_entry(decision.dot) in marks
+        goes_on = str(decision.data.get("status")) not in {"blocked", *ENDED}
+        if goes_on and not is_answer and any(map(decision.saw, asked)):
+            return True
+    return False
+
+
+def _other_stops(store: Store, item: WorknodeId, status: str) -> set[Stop]:
+    """Return an item's stops, except questions and a task's cancellation."""
+    record = _record(store, item)
+    if _counts_by_set(store, item, status):
+        return {stop for _, stop in _members(store, record) if not isinstance(stop, Asked)}
+    return _shown_pauses(_value(record, _PAUSE), status)
+
+
+def _counts_by_set(store: Store, item: WorknodeId, status: str) -> bool:
+    """Whether the last write of the registers that show a pause has a mark."""
+    record = _record(store, item)
+    if status == "paused" or shows_in_status(store, item):
+        return _is_marked(store, record, _PAUSE, _STATUS)
+    return _is_marked(store, record, _PAUSE)
+
+
+def _members(store: Store, record: Worknode) -> Iterator[tuple[int, Stop]]:
+    """Yield the well-formed members of the set with their entries, the oldest first."""
+    cell = record.cells.get(_STOPS)
+    dots = cell.dots if isinstance(cell, DotCell) else {}
+    for dot in sorted(dots, key=lambda at: _place(store, dots[at][0], at)):
+        value = dots[dot][1]
+        match to_json(value):
+            # Removal is by value, so nobody could lift a stop that is encoded in another way.
+            case {"asked": str(text)} if value == _encoded(Asked(text)):
+                yield dot_entry(dot), Asked(text)
+            case str(name) if name in _BY_NAME and value == name:
+                yield dot_entry(dot), _BY_NAME[name]
+
+
+def _encoded(stop: Stop) -> Value:
+    return from_json({"asked": stop.text}) if isinstance(stop, Asked) else _NAMES[stop]
+
+
+# -- writing --------------------------------------------------------------------------------------
+
+
+def put(writer: HistoryWriter, stop: Stop) -> list[Write]:
+    """Return the writes that put a stop on an item, which the same batch may create."""
+    store, item = writer.store, writer.task
+    status = _status(store, item)
+    if isinstance(stop, Asked):
+        kept = _questions(store, item, status)
+        return [*_set_writes(writer, (Asked,), kept, [stop]), *_show_question(writer, stop.text)]
+    others = _other_stops(store, item, status)
+    writes = _set_writes(writer, (*PAUSES, Cancelled), others, [stop])
+    return [*writes, *_show_pauses(writer, {*others, stop})]
+
+
+def lift(writer: HistoryWriter, *kinds: type[Stop]) -> list[Write]:
+    """
+    Return the writes that lift the questions, or else some kinds of pause, that this node has.
+
+    After a question the caller sets the task's next status, in the same batch.
+    """
+    store, item = writer.store, writer.task
+    record, status = _record(store, item), _status(store, item)
+    if Asked in kinds:
+        if _QUESTION not in record.cells:
+            return []
+        return [*_set_writes(writer, (Asked,), ()), *_show_question(writer, None)]
+    before = _other_stops(store, item, status)
+    kept = {stop for stop in before if not isinstance(stop, kinds)}
+    if kept == before and _value(record, _PAUSE) is None:
+        return []
+    return [*_set_writes(writer, (*PAUSES, Cancelled), kept), *_show_pauses(writer, kept)]
+
+
+def copy_pauses(writer: HistoryWriter, original: WorknodeId) -> list[Write]:
+    """Return the writes that give a new task the pauses of the one that it replaces."""
+    pauses = {stop for stop in standing(writer.store, original) if isinstance(stop, PAUSES)}
+    if not pauses:
+        return []
+    record = _record(writer.store, original)
+    return [
+        *_set_writes(writer, PAUSES, pauses),
+        SetRegister(writer.task, *_PAUSE[:2], from_json(_value(record, _PAUSE))),
+        *_mark(writer, {"agents_max": claims_max(record)}),
+    ]
+
+
+def explain_status(writer: HistoryWriter, batch: Collection[Write]) -> list[Write]:
+    """
+    Return the changes of the set that a caller's write of a project's status amounts to.
+
+    `paused` and `cancelled` put a stop. Each status lifts the stops that it contradicts.
+    """
+    store, item = writer.store, writer.task
+    statuses = [it for it in batch if isinstance(it, SetRegister) and (it.ns, it.name) == STATUS]
+    is_explained = any(isinstance(it, Append) and it.name == _MARKS[1] for it in batch)
+    # An import dates its writes back, in order to be judged by the clock.
+    if not statuses or statuses[-1].at_ms is not None or is_explained:
+        return []
+    if not shows_in_status(store, item):
+        return []
+    kept: set[Stop] = set()
+    added: list[Stop] = []
+    if statuses[-1].value == "paused":
+        kept, added = _other_stops(store, item, _status(store, item)) - {Cancelled()}, [Paused()]
+    elif statuses[-1].value == CANCELLED:
+        added = [Cancelled()]
+    return [*_set_writes(writer, (*PAUSES, Cancelled), kept, added), *_mark(writer)]
+
+
+def _set_writes(
+    writer: HistoryWriter,
+    kinds: tuple[type[Stop], ...],
+    kept: Collection[Stop],
+    added: Collection[Stop] = (),
+) -> list[Write]:
+    """
+    Leave *kept* and *added* as the set's only members of these *kinds*.
+
+    That takes in what an older node has put, and removes what it has lifted.
+    """
+    if not writer.may_append:
+        return []
+    store, item = writer.store, writer.task
+    members = [stop for _, stop in _members(store, _record(store, item)) if isinstance(stop, kinds)]
+    gone = [stop for stop in members if stop not in kept and stop not in added]
+    missing = sorted((stop for stop in kept if stop not in members and stop not in added), key=repr)
+    return [
+        *(RemoveFromSet(item, *_STOPS[:2], _encoded(stop)) for stop in dict.fromkeys(gone)),
+        *(AddToSet(item, *_STOPS[:2], _encoded(stop)) for stop in (*missing, *added)),
+    ]
+
+
+# -- the registers of older nodes -----------------------------------------------------------------
+
+
+def has_marks(record: Worknode) -> bool:
+    return _MARKS in record.cells
+
+
+def shows_in_status(store: Store, item: WorknodeId) -> bool:
+    """Whether an item is no task, and has the status `paused` while it is paused."""
+    kind = kind_of(store, item)
+    return kind not in CLAIMABLE and "paused" in KindRegistry.from_store(store).statuses(kind)
+
+
+def claims_max(record: Worknode) -> int | None:
+    """Return an item's real `agents_max`. A pause sets that field to 0, which 0.1.0 obeys."""
+    cell = record.cells.get(_LIMIT)
+    if not isinstance(cell, RegisterCell):
+        return None
+    mark = _marks(record).get(dot_entry(cell.dot))
+    return _limit(cell.value, to_json(mark) or _value(record, _PAUSE))
+
+
+def _limit(field: Json, pause: Json) -> int | None:
+    limit = pause.get("agents_max") if field == 0 and isinstance(pause, dict) else field
+    return limit if type(limit) is int else None
+
+
+def mirror_writes(writer: HistoryWriter) -> list[Write]:
+    """Return the writes after which older nodes read the stops that stand. They lift nothing."""
+    if not writer.may_append:
+        return []
+    return _mirror_questions(writer) or _mirror_pauses(writer)
+
+
+def _mirror_questions(writer: HistoryWriter) -> list[Write]:
+    store, task, history = writer.store, writer.task, writer.history
+    record, status = _record(store, task), _status(store, task)
+    if not _is_marked(store, record, _QUESTION) or status in ENDED or history.is_partial:
+        return []
+    text = last_question(_questions(store, task, status))
+    if text is not None:
+        is_shown = _shown_questions(record, status) == [Asked(text)]
+        return [] if is_shown else _show_question(writer, text)
+    # Another node may have shown a question again while it was being answered.
+    blocking = last_status(record, history.state) if status == "blocked" else None
+    if blocking is not None and dot_entry(blocking.at) in _marks(record):
+        is_begun = history.current or history.state.holder
+        unblocked = writer.marked("in_progress" if is_begun else "pending")
+        return [*_show_question(writer, None), *unblocked]
+    return []
+
+
+def _mirror_pauses(writer: HistoryWriter) -> list[Write]:
+    store, item = writer.store, writer.task
+    record, status = _record(store, item), _status(store, item)
+    if not _counts_by_set(store, item, status):
+        return []
+    stops, pause = _other_stops(store, item, status), _value(record, _PAUSE)
+    due_pause, due_status = _pause_registers(store, item, stops)
+    is_shown = status == due_status and (
+        _shown_pauses(pause, status) == _shown_pauses(due_pause, status)
+    )
+    keeps_limit = _limit(_value(record, _LIMIT), pause) == claims_max(record)
+    return [] if is_shown and keeps_limit else _show_pauses(writer, stops)
+
+
+def _shown_questions(record: Worknode, status: str) -> list[Stop]:
+    text = _value(record, _QUESTION)
+    return [Asked(str(text))] if status == "blocked" and text is not None else []
+
+
+def _show_question(writer: HistoryWriter, text: str | None) -> list[Write]:
+    writes = [SetRegister(writer.task, *_QUESTION[:2], text), *_mark(writer)]
+    if text is None:
+        return writes
+    return [*writer.fact(Kind.MIRRORED), status_write(writer.task, "blocked"), *writes]
+
+
+def _shown_pauses(pause: Json, status: str) -> set[Stop]:
+    """Return what older nodes mean by a value of `_pause` and a status."""
+    if not isinstance(pause, dict):
+        return {Paused()} if status == "paused" else set()
+    if pause.get("by_status") and status != "paused":
+        return set()
+    brake: set[Stop] = {Braked()} if pause.get("now") is True else set()
+    if pause.get("follow_up") is True:
+        return {FollowUp(), *brake}
+    if pause.keys() - {"now"} == {"by_status"}:
+        return {Proposed(), *brake}
+    return brake or {Paused()}
+
+
+def _pause_registers(store: Store, item: WorknodeId, stops: set[Stop]) -> tuple[Json, str]:
+    """Return the value of `_pause` and the status by which older nodes read *stops*."""
+    record, status = _record(store, item), _status(store, item)
+    by_status, pause = shows_in_status(store, item), _value(record, _PAUSE)
+    if by_status and Cancelled() in stops:
+        unpaused = CANCELLED
+    elif status != "paused":
+        unpaused = status
+    elif isinstance(pause, dict) and pause.get("status") != "paused":
+        unpaused = str(pause.get("status") or "")
+    else:
+        unpaused = "active"
+    brake = {"now": True} if Braked() in stops else {}
+    if FollowUp() in stops:
+        return {"by_status": False, "follow_up": True, **brake}, unpaused
+    if Proposed() in stops:
+        return {"by_status": False, **brake}, unpaused
+    if brake or Paused() in stops:
+        by_status = by_status or status == "paused"
+        restored = {"status": unpaused or None, "agents_max": claims_max(record)}
+        return {"by_status": by_status, **restored, **brake}, "paused" if by_status else status
+    return None, unpaused
+
+
+def _show_pauses(writer: HistoryWriter, stops: set[Stop]) -> list[Write]:
+    store, item = writer.store, writer.task
+    record = _record(store, item)
+    pause, status = _pause_registers(store, item, stops)
+    limit = claims_max(record)
+    writes: list[Write] = [SetRegister(item, *_PAUSE[:2], from_json(pause))]
+    if status != _status(store, item) or status == "paused":
+        writes.append(status_write(item, status or None))
+    if pause is not None and "agents_max" in pause:
+        return [*writes, SetRegister(item, *_LIMIT[:2], 0), *_mark(writer, {"agents_max": limit})]
+    if _value(record, _LIMIT) == 0:
+        writes.append(SetRegister(item, *_LIMIT[:2], limit))
+    return [*writes, *_mark(writer)]
+
+
+def _mark(writer: HistoryWriter, kept: Json = None) -> list[Write]:
+    """A grant that is limited to certain fields writes only the registers, like an older node."""
+    return [Append(writer.task, *_MARKS[:2], from_json(kept))] if writer.may_append else []
+
+
+def _marks(record: Worknode) -> dict[int, Value]:
+    """Return the marks by the number of their entry."""
+    cell = record.cells.get(_MARKS)
+    dots = cell.dots if isinstance(cell, DotCell) else {}
+    return {dot_entry(dot): value for dot, (_, value) in sorted(dots.items())}
+
+
+def _is_marked(store: Store, record: Worknode, *registers: CellKey) -> bool:
+    """Whether the last write to any of *registers* has a mark."""
+    cells = [cell for key in registers if isinstance(cell := record.cells.get(key), RegisterCell)]
+    last = max(cells, key=lambda cell: _place(store, cell.hlc, cell.dot), default=None)
+    return last is not None and dot_entry(last.dot) in _marks(record)
+
+
+def _place(store: Store, hlc: int, dot: int) -> tuple[int, tuple[bytes, int, bytes], int]:
+    return hlc, store.order(dot_entry(dot)), dot_index(dot)
+
+
+def _record(store: Store, item: WorknodeId) -> Worknode:
+    return store.worknodes.get(item) or Worknode()
+
+
+def _status(store: Store, item: WorknodeId) -> str:
+    if kind_of(store, item) in CLAIMABLE:
+        return standing_status(history_of(store, item))
+    status = _value(_record(store, item), _STATUS)
+    return status if isinstance(status, str) else ""
+
+
+def _value(record: Worknode, register: CellKey) -> Json:
+    cell = record.cells.get(register)
+    return to_json(cell.value) if isinstance(cell, RegisterCell) else None
