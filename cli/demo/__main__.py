@@ -12,8 +12,8 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from cli.demo import backlog, landing
-from cli.demo.machines import DemoFailed, Machine, form_mesh
+from cli.demo import backlog, landing, regions
+from cli.demo.machines import DemoFailed, Machine, form_mesh, heading
 from mesh.api.socket.client import NotRunning
 from mesh.core.errors import MeshError
 
@@ -36,6 +36,10 @@ def main() -> int:
         for machine in machines:
             stack.callback(machine.end)
         try:
+            if data is None and not options.ui:
+                heading("== A swarm of Python agents ==")
+                regions.run()
+                heading("== Workers on three machines ==")
             form_mesh(machines)
             if options.ui:
                 print(f"\nWatch the demo at {machines[0].call('ui')['url']}", flush=True)
