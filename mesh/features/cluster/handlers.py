@@ -43,6 +43,8 @@ from mesh.worknode.text import iso, parse_duration
 
 #: How often `sync --wait` checks whether the digests agree.
 SYNC_POLL_S: Final = 0.05
+#: How long `peers` waits for its comparisons. A guess: two round trips between continents.
+_COMPARE_S_MAX: Final = 0.5
 
 #: Maximum number of orphaned Worknodes listed in the status; `list --astray` shows all.
 _ORPHANS_LISTED_MAX: Final = 3
@@ -155,6 +157,12 @@ def _orphans(context: Context) -> Orphans:
 
 
 async def peers(context: Context, _: PeersArgs) -> list[PeerStatus]:
+    """List the peers. Any write outdates the last comparison with them, so compare again."""
+    if context.is_running and not all(peer["in_sync"] for peer in _connected(context)):
+        with trio.move_on_after(_COMPARE_S_MAX):
+            await context.node.sync_now()
+            while not _is_in_sync(_connected(context)):  # noqa: ASYNC110 - no event tells of it
+                await trio.sleep(SYNC_POLL_S)
     statuses = node_status(context.node)["peers"]
     if not context.is_running:
         for peer in statuses:
