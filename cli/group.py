@@ -121,8 +121,11 @@ COMMANDS: Final[Mapping[str, Sequence[str]]] = {
 #: The commands that `mesh --help` shows. It must fit on one screen; `mesh help --all` has the rest.
 _COMMON: Final = {
     "Start here, in your repository": ("setup", "create", "work", "report"),
-    "Follow the work": ("list", "show", "review", "answer", "ui"),
-    "Work on tasks yourself": ("import", "ready", "claim", "done"),
+    "Follow and steer the work": (
+        *("list", "show", "why", "ui"),
+        *("review", "answer", "pause", "cancel", "budget"),
+    ),
+    "Work on tasks yourself": ("ready", "claim", "done"),
     "Run machines": ("invite", "join", "init", "up", "status", "doctor"),
 }
 

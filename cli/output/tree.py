@@ -23,6 +23,30 @@ DURATION_FIELDS: Final = frozenset({"actual", "estimate", "expires_after", "max_
 #: Fields that hold a time, which is shown in the local time zone.
 _TIME_FIELDS: Final = frozenset({"due", "not_before"})
 _REVIEW_FIELDS: Final = frozenset({"delivered", "attested", "reviewed", "override"})
+#: What `show` calls the built-in fields whose names are no plain words.
+_LABELS: Final = {
+    "acceptance_criteria": "criteria",
+    "agents_max": "agent limit",
+    "close_reason": "closed as",
+    "created_at": "source date",
+    "created_by": "author",
+    "depends_on": "after",
+    "depth_max": "depth limit",
+    "discovered_from": "found in",
+    "expires_after": "expires after",
+    "external_links": "links",
+    "external_ref": "reference",
+    "made_by": "made by",
+    "max_duration": "time limit",
+    "max_retries": "retry limit",
+    "media_type": "format",
+    "not_before": "not before",
+    "respect_assignees": "assignees only",
+    "retry_count": "retries",
+    "root_cause": "cause",
+    "source_id": "source id",
+    "source_status": "source status",
+}
 
 
 def create(data: dict[str, Any]) -> str:
@@ -74,7 +98,7 @@ def show(item: dict[str, Any]) -> str:
     lines += [*_summary(item), *map(by_machine, history_lines(item)), *_file_lines(item)]
     for name, value in item["fields"].items():
         if name not in {"title", "status", "priority"}:
-            lines += _field(one_line(name), _readable(name, value))
+            lines += _field(_LABELS.get(name) or one_line(name), _readable(name, value))
     for name, level in item.get("levels", {}).items():
         lines.append(f"  {one_line(name)} is {describe_level(level)}")
     for entry in item.get("work_log", ()):

@@ -33,7 +33,7 @@ _REPORT: Final = Operation(
         ),
     ),
     effect="read",
-    help="Show what needs a person, what was finished and landed, and what it cost.",
+    help="Show what needs a person, what was done, and what it cost.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
     "usage, last, failed, causes, landings, flagged, returned, work, models`, or with --queue "
     "`of, queues`; `work` counts the tasks without the checks of gates; "

@@ -22,7 +22,7 @@ def test_the_top_level_help_fits_on_a_screen(
     assert run(App(), ["--help"]) == 0
     text = capsys.readouterr().out
     assert len(text.splitlines()) <= SCREEN_LINES
-    assert {"init", "create", "work"} <= set(listed(text))
+    assert {"init", "create", "work", "why", "pause", "cancel", "budget"} <= set(listed(text))
     assert listed(text)[:4] == ["setup", "create", "work", "report"]
     assert "mesh help --all" in text
 
