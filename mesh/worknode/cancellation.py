@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from capability.ids import WorknodeId
 from mesh.worknode.gates import checked_task, lineage
-from mesh.worknode.lifecycle.facts import PREFIX_BYTES, Fact
+from mesh.worknode.lifecycle.facts import PREFIX_BYTES, Cancelled, Fact
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.store import Store
 
@@ -18,11 +18,9 @@ def overridden_decisions(store: Store, task: WorknodeId) -> dict[str, Fact]:
     for ancestor in lineage(store, task)[1:]:
         if (cancellation := history_of(store, ancestor).cancellation) is None:
             continue
-        finished, is_later = (
-            cancellation.data.get("finished"),
-            cancellation.hlc < history.completion.hlc,
-        )
-        if isinstance(finished, str):
+        finished = cancellation.finished if isinstance(cancellation, Cancelled) else None
+        is_later = cancellation.hlc < history.completion.hlc
+        if finished is not None:
             is_missed = history.state.result and task[:PREFIX_BYTES].hex() not in finished
         else:
             is_missed = False

@@ -32,11 +32,11 @@ from mesh.core.writes import AddToSet, Append, RemoveFromSet, SetRegister, Write
 from mesh.worknode.delivery import QUESTION
 from mesh.worknode.goals import is_goal
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.facts import Decided, Mirrored, Queued, SetAside
 from mesh.worknode.lifecycle.history import History, history_of
 from mesh.worknode.lifecycle.legacy import last_status
 from mesh.worknode.lifecycle.status import standing_status
-from mesh.worknode.lifecycle.writer import HistoryWriter, status_write
+from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.record import CLAIMABLE, Worknode
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS, Store
@@ -213,11 +213,12 @@ def _questions(store: Store, task: WorknodeId, status: str) -> list[Stop]:
 
 def _is_requeued(history: History, entry: int) -> bool:
     """Whether a caller who had seen the question in *entry* has let the task go on without it."""
-    asked = [it for it in history.of(Kind.MIRRORED) if dot_entry(it.dot) == entry]
+    asked = [it for it in history.of(Mirrored) if dot_entry(it.dot) == entry]
     marks = _marks(history.record)
-    for decision in history.of(Kind.DECIDED):
+    for decision in history.of(Decided):
         is_answer = dot_entry(decision.dot) in marks
-        goes_on = str(decision.data.get("status")) not in {"blocked", *ENDED}
+        is_started = isinstance(decision, SetAside) and decision.status not in {"blocked", *ENDED}
+        goes_on = isinstance(decision, Queued) or is_started
         if goes_on and not is_answer and any(map(decision.saw, asked)):
             return True
     return False
@@ -425,7 +426,7 @@ def _show_question(writer: HistoryWriter, text: str | None) -> list[Write]:
     writes = [SetRegister(writer.task, *_QUESTION[:2], text), *_mark(writer)]
     if text is None:
         return writes
-    return [*writer.fact(Kind.MIRRORED), status_write(writer.task, "blocked"), *writes]
+    return [*writer.marked("blocked"), *writes]
 
 
 def _shown_pauses(pause: Json, status: str) -> set[Stop]:
@@ -473,7 +474,7 @@ def _show_pauses(writer: HistoryWriter, stops: set[Stop]) -> list[Write]:
     limit = claims_max(record)
     writes: list[Write] = [SetRegister(item, *_PAUSE[:2], from_json(pause))]
     if status != _status(store, item) or status == "paused":
-        writes.append(status_write(item, status or None))
+        writes += writer.decided(status or None)
     if pause is not None and "agents_max" in pause:
         return [*writes, SetRegister(item, *_LIMIT[:2], 0), *_mark(writer, {"agents_max": limit})]
     if _value(record, _LIMIT) == 0:

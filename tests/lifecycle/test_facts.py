@@ -10,7 +10,7 @@ from mesh.features.landing.revert_records import merges_of
 from mesh.features.reporting.outcomes import outcome_of
 from mesh.features.tasks.reconciler import reconcile
 from mesh.operations.context import Context
-from mesh.worknode.lifecycle.facts import HISTORY, Kind, encode_fact
+from mesh.worknode.lifecycle.encoding import HISTORY, Kind, encode_fact
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.lifecycle.writer import HistoryWriter

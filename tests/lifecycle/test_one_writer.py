@@ -5,14 +5,14 @@ from pathlib import Path
 
 import mesh
 from mesh.worknode import delivery, goals
-from mesh.worknode.lifecycle import facts
+from mesh.worknode.lifecycle import encoding
 
 SOURCE = Path(mesh.__file__).parent
 WRITERS = {"worknode/lifecycle/writer.py", "worknode/lifecycle/mirror.py"}
 CONSTANTS = {
     delivery: "DELIVERED RESULT LANDED HOLD DELIVERED_ATTEMPTS ATTESTED REVIEWED OVERRIDE",
     goals: "DECISION COMPLETED_BY JUDGEMENT",
-    facts: "HISTORY",
+    encoding: "HISTORY",
 }
 FIELDS = {"*STATUS", "'status'"} | {
     spelling

@@ -3,9 +3,9 @@
 import pytest
 
 from mesh.features.tasks import reconciler, rival_plans
-from mesh.worknode.lifecycle import history
-from mesh.worknode.lifecycle.facts import Kind
-from mesh.worknode.lifecycle.history import History
+from mesh.worknode.lifecycle import endings
+from mesh.worknode.lifecycle.endings import ENDINGS, Ending, was_unknown_to_it
+from mesh.worknode.lifecycle.facts import Accepted, Delivered, Objected, Returned
 from tests.lifecycle.schedules import every_schedule, play, random_schedule
 from tests.lifecycle.world import STARTS
 from tests.tiers import tiered
@@ -60,18 +60,15 @@ async def test_known_races_hold(schedule):
     assert (await play(*schedule))[2] == []
 
 
-def _ends_by_the_clock(fact, delivery, ends=history._ends):
-    return ends(fact, delivery) or (fact.kind is Kind.RETURNED and fact.hlc > delivery.hlc)
+def _ended_by_any_return(kind):
+    return (*ENDINGS, Ending((kind,), by=(Returned,), which=was_unknown_to_it))
 
 
-def _yields_to_a_return(self, fact, completes=History._completes):
-    return completes(self, fact) and all(map(fact.saw, self.of(Kind.RETURNED)))
-
-
+_WITHOUT_OBJECTIONS = [ending for ending in ENDINGS if Objected not in ending.by]
 BUGS = {
-    "only_its_delivery": ("running", 2, history, "_ends", _ends_by_the_clock),
-    "decisions_stand": ("built-goal", 2, History, "objections", ()),
-    "landed_is_done": ("approved", 2, History, "_completes", _yields_to_a_return),
+    "only_its_delivery": ("running", 2, endings, "ENDINGS", _ended_by_any_return(Delivered)),
+    "decisions_stand": ("built-goal", 2, endings, "ENDINGS", _WITHOUT_OBJECTIONS),
+    "landed_is_done": ("approved", 2, endings, "ENDINGS", _ended_by_any_return(Accepted)),
     "one_breakdown": ("unattended-goal", 2, rival_plans, "stray_writes", lambda *_: ()),
     "next_step": ("new", 3, reconciler, "_check_writes", lambda *_: []),
     "agreement": ("built-goal", 2, reconciler, "mirror_writes", lambda _: []),

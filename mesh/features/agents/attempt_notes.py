@@ -18,7 +18,7 @@ from mesh.core.writes import Append
 from mesh.features.agents.claim_views import current_delivery
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, RESULT, reopened_hlc
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.facts import Delivered
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import log, read_fields
 from mesh.worknode.review_claims import ATTEMPT_NOTES
@@ -87,7 +87,7 @@ def summary_of(replica: Replica, task: WorknodeId) -> str | None:
     delivery = current_delivery(replica, task)
     if delivery and (history := history_of(replica.store, task)).has_race:
         # Work from the other side of a partition is no part of this change.
-        facts = filter(history.is_recent, history.of(Kind.DELIVERED))
+        facts = filter(history.is_of_this_round, history.of(Delivered))
         own = {(it.hlc, it.author) for it in facts if it is delivery.fact or delivery.fact.saw(it)}
         notes, stored = [note for note in notes if (note.hlc, note.signer) in own], None
     else:

@@ -42,16 +42,31 @@ def is_restricted_to_fields(context: Context) -> bool:
     return any(key in {CAVEAT_FIELDS, CAVEAT_OPS} for grant in grants for key, _ in grant.caveats)
 
 
-def is_agent(context: Context) -> bool:
+def is_person(context: Context, *, surely: bool = False) -> bool:
     """
-    Return whether the caller appears to be an automated agent rather than a person.
+    Return whether the caller is a person.
 
-    It recognizes task workers, coding agents and programs that use an API token. This prevents
-    mistakes, not deception: a process can choose the name by which it is judged.
+    The web UI is a person. Workers, coding agents, MCP clients and other programs with a token are
+    not. This prevents mistakes, not deception: a process can choose the name by which it is judged.
+
+    A caller that shows no sign of either, such as a shell script, acts for the person who runs it.
+    With *surely*, it does not count: a sign such as a terminal is required.
     """
-    if context.token is not None or context.outer_operation == "mcp":
-        return not context.is_person
-    name = context.session.removeprefix(sessions.DETECTED_PREFIX)
-    return sessions.is_detected(context.session) and (
-        "=" in name or (":" in name and name.startswith(AGENT_PROGRAMS))
-    )
+    if context.outer_operation == "mcp":
+        return context.is_person
+    if context.token is not None:
+        return context.is_person or context.token.is_browser
+    if _is_agents_session(context.session):
+        return False
+    return not surely or context.is_person or sessions.is_person(context.session)
+
+
+def _is_agents_session(session: str) -> bool:
+    if sessions.has_program_id(session):
+        return True
+    name = session.removeprefix(sessions.DETECTED_PREFIX)
+    return sessions.is_detected(session) and ":" in name and name.startswith(AGENT_PROGRAMS)
+
+
+def is_agent(context: Context) -> bool:
+    return not is_person(context)

@@ -29,7 +29,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
-from mesh.worknode.lifecycle.writer import status_write
+from mesh.worknode.lifecycle.writer import HistoryWriter
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.text import id_text
 
@@ -153,7 +153,7 @@ async def _release(node: Node, task_id: WorknodeId, cause: str) -> None:
     creation = node.replica.store.creation(task_id)
     if creation is not None and creation[1].mode == MODE_CONSENSUS:
         # The outcome of an exclusive task is unknown now, so a person decides whether to rerun it.
-        writes.append(status_write(task_id, "blocked"))
+        writes += HistoryWriter(node.replica.store, node.node_key, task_id).marked("blocked")
     # Another node's claim is left to a member that has the permission APPROVE.
     with suppress(Denied, Conflict):
         await node.submit(writes)

@@ -80,7 +80,7 @@ def _reviewers(context: Context, task: WorknodeId) -> list[str]:
         # A lander may see the verdict before the reviewer's usage and result.
         names += _agents(runs_of(replica, check_id(task, delivery.attempt))[-1:])
         if not names and review_gates(context, task):
-            names.append(by_machine(str(attested.data.get("by"))))
+            names.append(by_machine(str(attested.by)))
     if verdict := delivery.approvals.get(REVIEWED):
-        names.append(by_machine(str(verdict.data.get("by"))))
+        names.append(by_machine(str(verdict.by)))
     return names

@@ -5,13 +5,13 @@ from __future__ import annotations
 from capability.ids import CLASS_SHARED, worknode_id
 from capability.ops import NS_PLAIN
 from mesh.core.writes import Create, SetRegister, Write
+from mesh.features.agents.claim_views import writer_for
 from mesh.features.landing.pull_requests import ISSUE, IssueLink, issue_of
 from mesh.features.landing.records import require_commit
 from mesh.features.policy.authorship import UNKNOWN_AUTHOR
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.operations.args import IssueTaskArgs
 from mesh.operations.context import Context
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import from_json
@@ -30,7 +30,7 @@ async def take(context: Context, args: IssueTaskArgs) -> WorknodeRef:
     elif (known := issue_of(replica, task)) and known["event"] == args["event"]:
         return reference(replica, task)
     elif replica.store.task_state(task).is_ended:
-        writes.append(status_write(task, "pending"))
+        writes += writer_for(context, task).queued()
     fields = {
         "title": args["title"],
         "description": args["description"],

@@ -20,7 +20,6 @@ from mesh.operations.args import LandingTargetRecordArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import lineage
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import ancestors_of, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -89,7 +88,7 @@ def create_writes(context: Context, args: LandingTargetRecordArgs, *, is_new: bo
     key = f"repair {args['commit']}".encode()
     task = worknode_id(parent, CLASS_SHARED, key)
     if replica.store.exists(task):
-        return [status_write(task, "pending")]
+        return writer_for(context, task).queued()
     output = "\n".join(f"    {line}" for line in (args["output"] or "(none)").splitlines())
     description = _DESCRIPTION.format_map({**args, "output": output})
     if waiting := _waiting(context, repository, branch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TypedDict
 
 from capability.ids import WorknodeId
@@ -20,7 +21,7 @@ from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.eligibility import REVERT
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LAND
-from mesh.worknode.lifecycle.history import history_of, landing_in
+from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.text import Json, node_of
 
@@ -81,10 +82,11 @@ def merges_of(replica: Replica, task: WorknodeId) -> list[dict[str, Json]]:
     """Return what a revert would record of each landing that changed something, latest first."""
     history, found = history_of(replica.store, task), list[dict[str, Json]]()
     for fact in reversed(history.landings):
-        landing, named = landing_in(fact), history.deliveries.get(fact.about)
+        landing, named = fact.landing, history.deliveries.get(fact.about)
         if not (commit_in(landing.get("commit")) and commit_in(landing.get("merged"))):
             continue
-        pull, change = fact.data, mapping_at(replica, task, CHANGE)
+        pull: Mapping[str, Json] = {"number": fact.pull_request, "carrier": fact.carrier}
+        change = mapping_at(replica, task, CHANGE)
         target = named.target if named else mapping_at(replica, task, LAND)
         number = target.get("round", 0) if isinstance(target, dict) else 0
         if fact.is_legacy:

@@ -56,7 +56,6 @@ from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LANDED
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.markers import OF_REVERT, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.obstacles import SEARCH_MAX
@@ -189,7 +188,8 @@ def _reverts(
             stage = context.node.tasks.stage(revert, context.node.now().wall_ms)
             if stage is Stage.DONE:
                 continue
-            own = [status_write(revert, "pending")] * (stage in {Stage.CANCELLED, Stage.FAILED})
+            has_ended = stage in {Stage.CANCELLED, Stage.FAILED}
+            own = writer_for(context, revert).queued() if has_ended else []
         else:
             revert, own = _creation(
                 context, task, target, merge, reason=reason, dependants=dependants

@@ -14,11 +14,11 @@ from typing import Final, NamedTuple, TypedDict
 from capability.ids import CLASS_OWN, NONCE_BYTES, NodeKey, WorknodeId, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_WORK
 from crdt.cells import REGISTER, SET, RegisterCell
-from mesh.core import sessions
 from mesh.core.errors import Conflict, NotFound
 from mesh.core.writes import AddToSet, Create, SetRegister, Write
 from mesh.engine.hello import is_member
 from mesh.features.agents.assignment import names_of
+from mesh.features.agents.authority import is_person
 from mesh.features.agents.claim_views import Caller, is_unresponsive
 from mesh.features.agents.registry import agent_of, folder
 from mesh.features.memory.alerts import is_open_escalation
@@ -226,7 +226,7 @@ async def unread(context: Context, *, with_questions: bool = False) -> list[Work
     addresses.update(map(id_text, tasks))
     inherited = {message for task in tasks for message in inherited_messages(replica, task)}
     addresses.update(PERSON + name for name in names_of(context, caller))
-    with_questions = with_questions or context.is_person or sessions.is_person(context.session)
+    with_questions = with_questions or is_person(context, surely=True)
     own_name, messages = caller_name(context), []
     for message in memory.latest(["message"], RECENT_MAX, context.can_see):
         reader = read_fields(replica, message)

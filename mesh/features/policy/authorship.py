@@ -17,7 +17,7 @@ from capability.values import Value
 from crdt.cells import REGISTER, CellKey, DotCell, RegisterCell, dot_entry
 from mesh.core.errors import Denied
 from mesh.core.writes import AddToSet, Append, Create, SetRegister, Write
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import Caller, current_delivery
 from mesh.features.memory.handlers import tasks_claimed_by
 from mesh.operations.context import Context
@@ -167,7 +167,7 @@ def sources_of(replica: Replica, item: WorknodeId) -> list[WorknodeId]:
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
     """Return writes that record from which task an agent writes text into other items."""
     texts = [w for w in writes if isinstance(w, SetRegister | Append | AddToSet)]
-    if not texts or not is_agent(context):
+    if not texts or is_person(context):
         return ()
     if any(write.name == VOUCHED for write in texts):
         raise Denied("an agent cannot vouch for a task's text", hint="ask a person to read it")

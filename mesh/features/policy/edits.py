@@ -15,7 +15,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.workers import is_job_session
 from mesh.core.writes import Append, Create, SetRegister, Write
-from mesh.features.agents.authority import AGENT_PROGRAMS, is_agent, is_restricted_to_fields
+from mesh.features.agents.authority import AGENT_PROGRAMS, is_person, is_restricted_to_fields
 from mesh.features.agents.claim_views import Caller
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.handlers import caller_name, tasks_claimed_by
@@ -56,11 +56,9 @@ def speaks_for_person(context: Context, task: WorknodeId) -> bool:
     """
     held = tasks_claimed_by(context, Caller.of(context))
     is_working = is_job_session(context.session) or task in held
-    return not is_working and not (held and _is_program(context))
-
-
-def _is_program(context: Context) -> bool:
-    return is_agent(context) and not (context.token is not None and context.token.is_browser)
+    if is_working:
+        return False
+    return is_person(context) or not held
 
 
 async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
@@ -76,14 +74,14 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
                     edits.setdefault(write.node, []).append(write)
             case Append(name="comments") if context.operation in _COMMENTING:
                 if write.ns == NS_COMMENT and _is_open_task(context, write.node):
-                    is_person = not _is_program(context) and speaks_for_person(context, write.node)
-                    if is_person != is_persons_comment(to_json(write.value)):
-                        marks.append(_mark(context, write, [COMMENTS], is_person=is_person))
+                    is_persons = is_person(context) and speaks_for_person(context, write.node)
+                    if is_persons != is_persons_comment(to_json(write.value)):
+                        marks.append(_mark(context, write, [COMMENTS], is_persons=is_persons))
     for task, changes in edits.items():
         fields = read_fields(context.node.replica, task)
         new = [w.name for w in changes if (w.value or None) != fields.register(NS_PLAIN, w.name)]
-        is_person = bool(new) and speaks_for_person(context, task)
-        marks.append(_mark(context, changes[0], new, is_person=is_person))
+        is_persons = bool(new) and speaks_for_person(context, task)
+        marks.append(_mark(context, changes[0], new, is_persons=is_persons))
     return () if marks and is_restricted_to_fields(context) else marks
 
 
@@ -98,7 +96,7 @@ def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:
     if not _is_open_task(context, task) or not speaks_for_person(context, task):
         return []
     # A token's file, such as a log from CI, is no instruction. The web UI's is a person's.
-    if context.token is not None and _is_program(context):
+    if context.token is not None and not is_person(context):
         return []
     # `mesh attach` names no session, so any holder but a worker may be the caller.
     if claim := replica.store.task_state(task).holder:
@@ -115,7 +113,7 @@ def _is_open_task(context: Context, item: WorknodeId) -> bool:
 
 
 def _mark(
-    context: Context, write: SetRegister | Append, fields: list[str], *, is_person: bool
+    context: Context, write: SetRegister | Append, fields: list[str], *, is_persons: bool
 ) -> Write:
-    mark = {"fields": fields, "by": caller_name(context)} if is_person else {}
+    mark = {"fields": fields, "by": caller_name(context)} if is_persons else {}
     return Append(write.node, write.ns, MARKS, from_json(mark))

@@ -16,7 +16,6 @@ from typing import Final
 from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_APPROVAL, NS_PLAIN, NS_PLAN
 from capability.permissions import APPROVE, PLAN, WRITE
-from mesh.core import sessions
 from mesh.core.errors import Conflict, Denied, Precondition
 from mesh.core.limits import GROUP_OPS_MAX
 from mesh.core.workers import UNKNOWN_OUTCOME
@@ -31,7 +30,7 @@ from mesh.core.writes import (
     SetRegister,
     Write,
 )
-from mesh.features.agents.authority import is_agent, is_restricted_to_fields, permission_filter
+from mesh.features.agents.authority import is_person, is_restricted_to_fields, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
     current_delivery,
@@ -211,7 +210,7 @@ def _check_approved(context: Context, task_id: WorknodeId, written: set[_Registe
     short, delivery = short_id(replica, task_id), current_delivery(replica, task_id)
     # An agent that is told about overrides would use them.
     override = f", or skip it: mesh done {short} --override REASON"
-    override = "" if is_agent(context) else override
+    override = override if is_person(context) else ""
     if (NS_PLAIN, LANDED) in written:
         # A hold or a return came too late to stop the push, and the landing must be on record.
         deliveries = history_of(replica.store, task_id).deliveries.values()
@@ -267,10 +266,7 @@ def _check_rerun(context: Context, task_id: WorknodeId, batch: Sequence[Write]) 
     """Require a person or APPROVE to free an exclusive task that may already have had effects."""
     replica = context.node.replica
     record, state = replica.store.worknodes[task_id], replica.store.task_state(task_id)
-    is_person = context.is_person or (
-        sessions.is_person(context.session) and context.outer_operation != "mcp"
-    )
-    if not record.is_exclusive or not state.claims or is_person:
+    if not record.is_exclusive or not state.claims or is_person(context, surely=True):
         return
     is_freed = any(
         isinstance(write, SetRegister)
@@ -311,7 +307,7 @@ def _check_budgets(context: Context, target: WorknodeId, batch: Sequence[Write])
         return
     short = short_id(replica, target)
     names = ", ".join(short_id(replica, item) for item in budgeted)
-    if is_agent(context) or not all(map(permission_filter(context, PLAN), budgeted)):
+    if not is_person(context) or not all(map(permission_filter(context, PLAN), budgeted)):
         raise Denied(
             f"this move would take {short} and its spending out of the budget of {names}",
             hint="ask a person with the permission PLAN to make it",
@@ -394,7 +390,7 @@ def _exemption(context: Context, target: WorknodeId, lifted: Sequence[str]) -> W
         (ns for ns, perms in namespaces.items() if permission_filter(context, perms)(target)), None
     )
     short, names = short_id(context.node.replica, target), ", ".join(lifted)
-    if namespace is None or is_agent(context):
+    if namespace is None or not is_person(context):
         raise Denied(
             f"this change would exempt task {short} from gates or plans: {names}",
             hint="ask a person with the permission APPROVE or PLAN to make it",

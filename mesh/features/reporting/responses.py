@@ -15,7 +15,7 @@ from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_COMMENT
 from capability.permissions import ARCHIVE, COMMENT, WRITE
 from mesh.core.writes import Append, Move, SetRegister, Write
-from mesh.features.agents.authority import is_agent, is_restricted_to_fields, permission_filter
+from mesh.features.agents.authority import is_person, is_restricted_to_fields, permission_filter
 from mesh.features.policy.edits import speaks_for_person
 from mesh.operations.context import Context
 from mesh.worknode import stops, withdrawals
@@ -88,5 +88,6 @@ def _named(context: Context, task: WorknodeId) -> list[str]:
 
 
 def _is_persons(context: Context, task: WorknodeId) -> bool:
-    is_program = is_agent(context) and not (context.token and context.token.is_browser)
-    return context.operation in _RESPONDING and not is_program and speaks_for_person(context, task)
+    return (
+        context.operation in _RESPONDING and is_person(context) and speaks_for_person(context, task)
+    )

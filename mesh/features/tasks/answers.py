@@ -13,7 +13,6 @@ from mesh.features.memory.alerts import open_escalations
 from mesh.features.memory.handlers import caller_name
 from mesh.operations.context import Context
 from mesh.worknode import stops
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 
@@ -32,7 +31,7 @@ async def record_answer(
         *more,
     ]
     if requeues and is_waiting(context, task):
-        writes.append(status_write(task, "pending"))
+        writes += writer_for(context, task).queued()
     await context.submit(writes)
     ended = [
         SetRegister(alert, *STATUS, "over")

@@ -9,7 +9,7 @@ from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import PLAN, WRITE
 from mesh.core.errors import Denied
 from mesh.core.writes import SetRegister
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.policy.spending import budget_of
 from mesh.operations.args import BreakdownApprovalArgs
 from mesh.operations.context import Context
@@ -51,7 +51,7 @@ def require_planner(context: Context, item: WorknodeId, action: str) -> None:
             f"you need the permissions PLAN and WRITE to {action}",
             hint="ask a member with the role `executive` or `coordinator` to do it",
         )
-    if is_agent(context):
+    if not is_person(context):
         raise Denied(f"only a person can {action}", hint="use a terminal or the web UI: mesh ui")
 
 

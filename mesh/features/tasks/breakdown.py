@@ -15,7 +15,7 @@ from capability.ops import NS_PLAIN, NS_PLAN
 from capability.permissions import ARCHIVE, PLAN, WRITE
 from mesh.core.errors import Precondition
 from mesh.core.writes import Move, SetRegister, Write
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import current_delivery, writer_for
 from mesh.features.memory.handlers import caller_name, comment_on
 from mesh.features.policy.file_scopes import parse_patterns
@@ -46,7 +46,7 @@ from mesh.worknode.goals import (
     is_judged,
     subtasks_in,
 )
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.facts import Planned, PlanRejected
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
@@ -139,14 +139,14 @@ def planning_of(context: Context, task: WorknodeId) -> Planning | None:
     record = context.node.replica.store.worknodes.get(task)
     if record is None or not is_goal(record):
         return None
-    decisions = history_of(context.node.replica.store, task).of(Kind.PLANNED)
+    decisions = history_of(context.node.replica.store, task).of(Planned)
     # An approval from the other side of a partition does not answer a rejection.
-    last = (it.data for it in reversed(decisions) if not any(other.saw(it) for other in decisions))
-    decision = next((it for it in last if it.get("rejection")), None)
-    rejected = subtasks_in(decision)
+    last = (it for it in reversed(decisions) if not any(other.saw(it) for other in decisions))
+    decision = next((it for it in last if isinstance(it, PlanRejected)), None)
+    rejected = decision.subtasks if decision else ()
     return {
         "may_nest": _may_nest(context.node.replica, task),
-        "rejection": str(decision["rejection"]) if decision else None,
+        "rejection": decision.reason if decision else None,
         "rejected": _views(context, rejected),
         "judging": judgement.judging_of(context, task),
     }
@@ -215,7 +215,7 @@ def _is_goal(replica: Replica, item: WorknodeId) -> bool:
 
 def require_breakdown(context: Context, task: WorknodeId) -> None:
     """Raise Precondition if an agent finishes a goal itself, and so skips the approval."""
-    if _is_goal(context.node.replica, task) and is_agent(context):
+    if _is_goal(context.node.replica, task) and not is_person(context):
         raise Precondition(
             f"task {short_id(context.node.replica, task)} is a goal, which its subtasks complete",
             hint="propose subtasks in your final message, or with `mesh done --subtasks JSON`",
@@ -317,7 +317,7 @@ def goal_obstacle(context: Context, task: WorknodeId, *, runs_agent: bool) -> Ob
         return Obstacle(WaitReason.SUBTASKS, "has open subtasks:", below)
     if completion_writes(context.node, task):
         return Obstacle(WaitReason.ROLE, "is being completed, since its subtasks are done")
-    if runs_agent or not is_agent(context):
+    if runs_agent or is_person(context):
         return None
     job = "judge" if judgement.is_due(context.node.replica, task) else "break down"
     return Obstacle(WaitReason.ROLE, f"is a goal, for `mesh work --agent` to {job}")
@@ -344,7 +344,7 @@ def completion_writes(node: Node, goal: WorknodeId) -> list[Write]:
         return []
     if open_subtasks(node, goal) or backlog.obstacle(goal, node.now().wall_ms):
         return []
-    subtasks = subtasks_in(running_plans(replica.store, goal)[-1].data)
+    subtasks = running_plans(replica.store, goal)[-1].subtasks
     done = sum(bool(row and row.status == COMPLETED) for row in map(backlog.row, subtasks))
     if not done:
         return []

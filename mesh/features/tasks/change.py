@@ -95,7 +95,9 @@ def _rejected_files(context: Context, task_id: WorknodeId) -> list[str]:
     """Return the files of the last delivery, unless the task was completed with it."""
     history = history_of(context.node.replica.store, task_id)
     last = history.latest
-    return _texts(last.document.get("files")) if last and history.is_recent(last.fact) else []
+    return (
+        _texts(last.document.get("files")) if last and history.is_of_this_round(last.fact) else []
+    )
 
 
 def _mapping(context: Context, task_id: WorknodeId, name: str) -> dict[str, Json]:

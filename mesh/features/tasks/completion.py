@@ -15,6 +15,7 @@ from mesh.features.agents.claim_views import (
     claim_outcome,
     current_delivery,
     work_view,
+    writer_for,
 )
 from mesh.features.memory.handlers import RememberedView, comment_on, known_fixes
 from mesh.features.policy import commits
@@ -48,7 +49,6 @@ from mesh.operations.attempt_scope import AttemptToken
 from mesh.operations.context import Context
 from mesh.worknode.delivery import DELIVERED_ATTEMPTS, reopened_hlc
 from mesh.worknode.gates import checked_task, lineage
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -322,7 +322,7 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
         )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     if args["final"]:
-        writes.append(status_write(task_id, FAILED))
+        writes += writer_for(context, task_id).decided(FAILED)
     await submit_as_agent(context, task_id, writes)
     # A stalled goal goes to its planner at once, before the worker finds no work and stops.
     await reconciler.settle(context.node, lineage(replica.store, task_id)[1])

@@ -21,7 +21,6 @@ from mesh.replica.replica import Replica
 from mesh.worknode import stops
 from mesh.worknode.follow_ups import is_in_follow_up
 from mesh.worknode.goals import is_goal
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
@@ -83,7 +82,7 @@ async def decide(context: Context, task: WorknodeId, rejection: str | None) -> N
         await context.submit(list(_approval_writes(context, task)))
     else:
         comment = comment_on(context, task, f"Rejected the follow-up: {rejection}")
-        await context.submit([comment, status_write(task, "cancelled")])
+        await context.submit([comment, *writer_for(context, task).cancelled()])
 
 
 async def settle(node: Node) -> None:

@@ -44,7 +44,7 @@ from mesh.worknode.goals import (
     is_goal,
     is_judged,
 )
-from mesh.worknode.lifecycle.facts import Fact, Kind
+from mesh.worknode.lifecycle.facts import Delivered, Judged, Met
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import WorknodeRef, reference, short_id
@@ -136,11 +136,11 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
         return None
     history = history_of(replica.store, task)
     latest, is_done = history.judgement, history.completion is not None
-    is_met = latest is not None and latest.data.get("met") is True
+    is_met = isinstance(latest, Met)
     if not is_done and (latest is None or is_met):
         return None
     wanted = str(read_fields(replica, task).register(NS_PLAIN, "acceptance_criteria") or "")
-    if latest is None or (is_done and latest.data.get("basis") != basis_of(replica, task)):
+    if latest is None or (is_done and latest.basis != basis_of(replica, task)):
         why = "" if latest is None else ": it or its work has changed since the verdict"
         return Judgement(
             verdict="not_judged",
@@ -151,17 +151,17 @@ def judgement_of(replica: Replica, task: WorknodeId) -> Judgement | None:
             commit=None,
             criteria=criteria_in(wanted, "", default=None),
         )
-    evidence = _text(latest.data.get("evidence"))
+    evidence = latest.evidence
     # A judge's MET says that each criterion holds. A person may accept a goal for other reasons.
-    default = True if is_met and latest.ns != NS_PLAN else None
+    default = True if is_met and not latest.is_by_person else None
     words = "met" if is_met else "not met"
     return Judgement(
         verdict="met" if is_met else "not_met",
-        summary=f"{words}, as a person decided" if latest.ns == NS_PLAN else words,
-        by=_text(latest.data.get("by")),
+        summary=f"{words}, as a person decided" if latest.is_by_person else words,
+        by=latest.by,
         at=iso(milliseconds(latest.hlc)),
         evidence=evidence,
-        commit=_text(latest.data.get("commit")),
+        commit=latest.commit,
         criteria=criteria_in(wanted, evidence or "", default=default),
     )
 
@@ -182,8 +182,7 @@ def is_due(replica: Replica, goal: WorknodeId) -> bool:
 
 def _next_round(replica: Replica, goal: WorknodeId) -> int:
     latest = history_of(replica.store, goal).judgement
-    number = latest.data.get("round") if latest and not latest.data.get("met") else 0
-    return 1 + (number if type(number) is int else 0)
+    return 1 if latest is None or isinstance(latest, Met) else latest.round + 1
 
 
 def is_last_round(replica: Replica, goal: WorknodeId) -> bool:
@@ -192,18 +191,18 @@ def is_last_round(replica: Replica, goal: WorknodeId) -> bool:
 
 def _objection(replica: Replica, goal: WorknodeId) -> str | None:
     history = history_of(replica.store, goal)
-    verdicts = [it for it in history.of(Kind.JUDGED) if it.ns == NS_PLAN]
+    verdicts = [it for it in history.of(Judged) if it.is_by_person]
     keys = {plan.about for rivals in history.plans[-1:] for plan in rivals}
-    proposals = [it for it in history.of(Kind.DELIVERED) if it.about in keys]
+    proposals = [it for it in history.of(Delivered) if it.about in keys]
 
-    def stands(verdict: Fact) -> bool:
-        if verdict.data.get("met") or any(other.saw(verdict) for other in verdicts):
+    def stands(verdict: Judged) -> bool:
+        if isinstance(verdict, Met) or any(other.saw(verdict) for other in verdicts):
             return False
         # Work that was planned without knowing of it changes the basis, but is no answer.
         is_missed = any(not it.saw(verdict) and not verdict.saw(it) for it in proposals)
-        return is_missed or verdict.data.get("basis") == basis_of(replica, goal)
+        return is_missed or verdict.basis == basis_of(replica, goal)
 
-    texts = (_text(it.data.get("evidence")) for it in filter(stands, verdicts))
+    texts = (it.evidence for it in filter(stands, verdicts))
     return "\n\n".join(filter(None, texts)) or None
 
 

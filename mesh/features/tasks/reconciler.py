@@ -35,7 +35,6 @@ from mesh.worknode.gates import check_id
 from mesh.worknode.goals import is_judged
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.lifecycle.mirror import mirror_writes
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import is_archived
 from mesh.worknode.stage import Stage
@@ -150,11 +149,12 @@ def due(context: Context, task: WorknodeId) -> list[Write]:
         )
     elif row.is_goal and row.has_race:
         writes = list(rival_plans.stray_writes(context, task))
-    return writes or (_check_writes(store, task) if row.parked is Stage.REVIEW else [])
+    return writes or (_check_writes(context, task) if row.parked is Stage.REVIEW else [])
 
 
-def _check_writes(store: Store, task: WorknodeId) -> list[Write]:
+def _check_writes(context: Context, task: WorknodeId) -> list[Write]:
     """Offer a check again that has ended for another delivery with the same attempt number."""
+    store = context.node.replica.store
     history = history_of(store, task)
     if history.completion or history.current is None or ATTESTED not in history.current.missing:
         return []
@@ -162,7 +162,7 @@ def _check_writes(store: Store, task: WorknodeId) -> list[Write]:
     state = store.task_state(check)
     # Once for each fact, in case a validator keeps ending it without a verdict.
     is_due = state.status == COMPLETED and reopened_hlc(state) < history.facts[-1].hlc
-    return [status_write(check, "pending")] if is_due else []
+    return writer_for(context, check).queued() if is_due else []
 
 
 async def _stop_runs(node: Node, tasks: Sequence[WorknodeId]) -> None:

@@ -20,7 +20,7 @@ from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.gates import Gate
 from mesh.worknode.goals import is_goal, is_judged
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.facts import Dropped
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.task_state import FAILED
@@ -90,11 +90,11 @@ def replaced_gates(context: Context, goal: WorknodeId) -> list[Gate]:
     replica, found = context.node.replica, list[Gate]()
     for task in replica.store.siblings(goal) if was_replanned(replica, goal) else ():
         cancellation = history_of(replica.store, task).cancellation
-        if cancellation is None or cancellation.data.get("stray"):
+        if cancellation is None or (isinstance(cancellation, Dropped) and cancellation.is_stray):
             continue
         # A node of 0.4.0 leaves only the reason.
         reason = read_fields(replica, task).register(NS_PLAIN, "close_reason")
-        if cancellation.kind is Kind.DROPPED or reason in (_FAILED, _WAITED):
+        if isinstance(cancellation, Dropped) or reason in (_FAILED, _WAITED):
             own = (gate for gate in gates_of(context, task) if gate.defined_on == task)
             found += [gate for gate in own if all(gate.rules != it.rules for it in found)]
     return found

@@ -30,7 +30,7 @@ from mesh.core.writes import (
     Write,
 )
 from mesh.features.agents.attempt_notes import SUMMARY, note_writes, summary_of
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import (
     Caller,
     WorkView,
@@ -57,9 +57,9 @@ from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.delivery import ATTESTED, LAND, OVERRIDE, REVIEWED, Verdict
 from mesh.worknode.gates import CHECK_KEY, VALIDATE, check_id, checked_task, lineage
-from mesh.worknode.lifecycle.deliveries import TESTS_REASON, Delivery
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.encoding import TESTS_REASON
 from mesh.worknode.lifecycle.history import history_of
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
@@ -218,7 +218,7 @@ def check_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[Wr
     replica, check = context.node.replica, check_id(task_id, attempt)
     if replica.store.exists(check):
         is_ended = replica.store.task_state(check).is_ended
-        return [status_write(check, "pending")] if is_ended else []
+        return writer_for(context, check).queued() if is_ended else []
     description = _CHECK_DESCRIPTION.format(check=id_text(check)[:12])
     return [
         Create(task_id, "task", shared_key=CHECK_KEY + str(attempt).encode()),
@@ -373,7 +373,7 @@ def _require_reviewer(context: Context, task_id: WorknodeId, action: str) -> Non
             f"you need the permission APPROVE to {action} {short}",
             hint="ask a member with the role `coordinator` or `validation` to do it",
         )
-    if is_agent(context) or (is_own_delivery(context, task_id) and not context.is_person):
+    if not is_person(context, surely=is_own_delivery(context, task_id)):
         raise Denied(
             f"this review decision cannot be made by an agent: only a person can {action} {short}",
             hint="use a terminal or the web UI: mesh ui",
@@ -520,8 +520,8 @@ def _awaiting(context: Context, root: WorknodeId | None) -> Iterator[WorknodeId]
 async def _decide_bypassed(context: Context, task_id: WorknodeId, findings: Sequence[str]) -> None:
     """Accept a task that was completed without its gates, or reopen it if rejected."""
     if findings:
-        reopen = status_write(task_id, "pending")
-        await context.submit([reopen, _comment(task_id, _rejection(context, findings))])
+        reopen = writer_for(context, task_id).queued()
+        await context.submit([*reopen, _comment(task_id, _rejection(context, findings))])
     else:
         reason = "approved in review without passing the gates"
         await context.submit(override_writes(context, task_id, reason))
@@ -569,4 +569,4 @@ def _verdict(context: Context, task_id: WorknodeId, delivery: Delivery) -> Check
     # Rival deliveries share a check, whose result may be of the other one.
     if result and replica.author_of(result.at) == approval.author:
         text = summary_of(replica, check)
-    return {"by": str(approval.data.get("by") or context.labels()(approval.author)), "text": text}
+    return {"by": approval.by or context.labels()(approval.author), "text": text}

@@ -17,7 +17,8 @@ from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.gates import lineage
 from mesh.worknode.goals import subtasks_in
-from mesh.worknode.lifecycle.facts import Fact, Kind
+from mesh.worknode.lifecycle.endings import is_ended
+from mesh.worknode.lifecycle.facts import Dropped, PlanApproved, Planned, Undone
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.store import Store
 from mesh.worknode.task_state import CANCELLED, COMPLETED
@@ -29,11 +30,11 @@ def _started_hlc(store: Store, task: WorknodeId) -> float:
     return min((claim.hlc for claim in state.claims.values()), default=never)
 
 
-def running_plans(store: Store, goal: WorknodeId) -> list[Fact]:
+def running_plans(store: Store, goal: WorknodeId) -> list[PlanApproved]:
     """Return of each round the breakdown with nothing left to start, or else the first begun."""
 
-    def rank(plan: Fact) -> tuple[bool, float]:
-        starts = [_started_hlc(store, task) for task in subtasks_in(plan.data)]
+    def rank(plan: PlanApproved) -> tuple[bool, float]:
+        starts = [_started_hlc(store, task) for task in plan.subtasks]
         return math.inf in starts, min(starts, default=math.inf)
 
     rounds = history_of(store, goal).plans
@@ -49,10 +50,10 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
         return
     approved = [plan for rivals in history.plans for plan in rivals]
     plans = list(filter(done.saw, approved)) if done else approved
-    running = {task for plan in running_plans(store, goal) for task in subtasks_in(plan.data)}
-    wanted = running.intersection(task for plan in plans for task in subtasks_in(plan.data))
+    running = {task for plan in running_plans(store, goal) for task in plan.subtasks}
+    wanted = running.intersection(task for plan in plans for task in plan.subtasks)
     wanted.update(subtasks_in(proposal.document) if proposal and not done else ())
-    listed = {task for plan in approved for task in subtasks_in(plan.data)}
+    listed = {task for plan in approved for task in plan.subtasks}
     for task in store.siblings(goal):
         if (row := context.node.tasks.row(task)) is None or not row.is_task:
             continue
@@ -61,12 +62,13 @@ def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:
         writer = writer_for(context, task)
         own = writer.history
         if task in wanted:
-            if own.cancellation and own.cancellation.data.get("stray"):
+            if isinstance(own.cancellation, Dropped) and own.cancellation.is_stray:
                 yield from writer.undropped()
             continue
         is_unapprovable = (done or proposal is None) and stops.Proposed() in row.stops
         # If an open task has a drop that no node took back, a person has reopened it.
-        is_untouched = not own.state.claims and all(map(own.is_undone, own.of(Kind.DROPPED)))
+        is_reopened = any(not is_ended(drop, own.of(Undone)) for drop in own.of(Dropped))
+        is_untouched = not own.state.claims and not is_reopened
         if (task in listed or is_unapprovable) and is_untouched:
             yield from writer.dropped(is_stray=True)
 
@@ -75,5 +77,5 @@ def rescue_writes(store: Store, task: WorknodeId) -> list[Write]:
     """Return the move that shows a finished subtask again, if a rejection has archived it."""
     goal = lineage(store, task)[1]
     moved_hlc = max((move.key[0] for move in store.worknodes[task].moves.values()), default=0)
-    decisions = history_of(store, goal).of(Kind.PLANNED) if store.parent(task) == TRASH else ()
+    decisions = history_of(store, goal).of(Planned) if store.parent(task) == TRASH else ()
     return [Move(task, goal)] if any(fact.hlc == moved_hlc for fact in decisions) else []

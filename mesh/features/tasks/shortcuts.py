@@ -10,7 +10,7 @@ from capability.ids import TRASH, WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Precondition, UsageError
 from mesh.core.writes import AddToSet, Move, ReleaseTask, SetRegister, Write
-from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name
+from mesh.features.agents.claim_views import Caller, describe_obstacle, holder_name, writer_for
 from mesh.features.policy.objections import objections_to
 from mesh.features.tasks.claim_outcomes import is_called_off
 from mesh.features.tasks.claims import note_writes
@@ -34,7 +34,6 @@ from mesh.operations.specs import OPERATIONS
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.gates import lineage
 from mesh.worknode.kinds import KindRegistry
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, ancestors_of, is_archived, reference, short_id
 from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.reading import read_fields
@@ -67,7 +66,9 @@ class Cause(WorknodeRef):
     depth: int
 
 
-def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -> Write:
+def _decision_writes(
+    context: Context, item: WorknodeId, wanted: Collection[str], reason: str | None = None
+) -> list[Write]:
     replica = context.node.replica
     kind = kind_of(replica.store, item)
     statuses = KindRegistry.from_store(replica.store).statuses(kind)
@@ -78,11 +79,7 @@ def _status_write(context: Context, item: WorknodeId, wanted: Collection[str]) -
             "item corresponds to this command",
             hint=f"set one of {', '.join(statuses)} with `mesh update --status`",
         )
-    return status_write(item, status)
-
-
-def _reason_writes(item: WorknodeId, reason: str | None) -> list[Write]:
-    return [SetRegister(item, NS_PLAIN, _REASON, reason)] if reason else []
+    return writer_for(context, item).decided(status, reason)
 
 
 async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
@@ -98,7 +95,7 @@ async def close(context: Context, args: CloseArgs) -> WorknodeSummary:
             {**default_args, "node": args["node"], "result": reason, "folder": args["folder"]},
         )
     else:
-        await context.submit([_status_write(context, item, _CLOSED), *_reason_writes(item, reason)])
+        await context.submit(_decision_writes(context, item, _CLOSED, reason))
     return context.response(item)
 
 
@@ -120,8 +117,8 @@ async def _close_duplicate(
     ]
     reject_dependency_cycles(context, links)
     related = AddToSet(item, NS_PLAIN, "related", node_value(original))
-    cancelled = _status_write(context, item, _CANCELLED)
-    await context.submit([*links, related, cancelled, *_reason_writes(item, text)])
+    cancelled = _decision_writes(context, item, _CANCELLED, text)
+    await context.submit([*links, related, *cancelled])
 
 
 async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
@@ -132,8 +129,7 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
         raise Precondition(
             f"{short} is already completed", hint=f"reopen it first: mesh reopen {short}"
         )
-    cancelled = _status_write(context, item, _CANCELLED)
-    await context.submit([cancelled, *_reason_writes(item, args["reason"])])
+    await context.submit(_decision_writes(context, item, _CANCELLED, args["reason"]))
     for task in backlog.claimed():
         if item in ancestors_of(replica.store, task):
             is_stopped = is_called_off(context.node, task)
@@ -166,7 +162,7 @@ def reopen_writes(context: Context, item: WorknodeId, reason: str | None) -> lis
     replica, short = context.node.replica, short_id(context.node.replica, item)
     if is_archived(replica.store, item):
         raise Precondition(f"{short} is archived", hint=f"restore it first: mesh unarchive {short}")
-    writes = [_status_write(context, item, _OPEN), *note_writes(context, item, reason)]
+    writes = [*_decision_writes(context, item, _OPEN), *note_writes(context, item, reason)]
     if read_fields(replica, item).register(NS_PLAIN, _REASON) is not None:
         writes.append(SetRegister(item, NS_PLAIN, _REASON, None))
     return writes

@@ -27,7 +27,6 @@ from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.compose import create_writes
 from mesh.worknode.delivery import DELIVERED, LAND
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import WorknodeRef, reference, short_id, title_of
 from mesh.worknode.reading import read_fields
 from mesh.worknode.record import CLAIMABLE
@@ -195,8 +194,7 @@ async def _replace(
     writes += [
         AddToSet(successor, NS_PLAIN, "discovered_from", node_value(task)),
         AddToSet(task, NS_PLAIN, "related", node_value(successor)),
-        SetRegister(task, NS_PLAIN, "close_reason", "replaced by a successor after a recovery"),
-        status_write(task, "cancelled"),
+        *writer_for(context, task).cancelled("replaced by a successor after a recovery"),
     ]
     await context.submit(writes)
     if remaining != keys:

@@ -10,17 +10,13 @@ A *hold* returns a delivery from `landing` to `review`: it asks for verdicts tha
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
 
 from crdt.cells import Dot
 from crdt.classes import frozen
 from mesh.worknode.delivery import ATTESTED, OVERRIDE, REVIEWED, Verdict
-from mesh.worknode.lifecycle.facts import Fact, Kind
+from mesh.worknode.lifecycle.facts import Approved, Delivered, Fact, Held
 from mesh.worknode.stage import Stage
 from mesh.worknode.text import Json
-
-#: The key of an approval by a reviewer who was shown that the old tests fail.
-TESTS_REASON: Final = "tests_reason"
 
 
 @frozen
@@ -45,31 +41,41 @@ class Delivery:
     A result that was submitted for review or landing.
 
     Attributes:
-        document: The stored submission: `attempt`, `by`, `commit`, `files` and `needs`.
         approvals: The last approving verdict of each name.
         missing_as_delivered: The approvals that it still needs, apart from those of a hold.
         target: Where it is to be merged, if anywhere.
     """
 
-    fact: Fact
-    document: Mapping[str, Json]
-    approvals: Mapping[str, Fact]
+    fact: Delivered
+    approvals: Mapping[str, Approved]
     missing_as_delivered: frozenset[Verdict]
     target: Json
     hold: Hold | None
 
     @classmethod
-    def of(cls, fact: Fact, about: Sequence[Fact], target: Json) -> Delivery:
+    def of(cls, fact: Delivered, about: Sequence[Fact], target: Json) -> Delivery:
         """Return the delivery that *fact* made, given the facts *about* it in order."""
-        document, holds = fact.data["document"], [it for it in about if it.kind is Kind.HELD]
-        given = [it for it in about if it.kind is Kind.REVIEWED and not it.data.get("rejects")]
-        # Version 0.1.0 knows only validators, and writes no `needs`.
-        needs = document["needs"] if isinstance(document.get("needs"), list) else [ATTESTED]
+        holds = [it for it in about if isinstance(it, Held)]
+        given = [it for it in about if isinstance(it, Approved)]
+        needs = fact.document.get("needs")
+        if not isinstance(needs, list):
+            # Version 0.1.0 knows only validators, and writes no `needs`.
+            needs = [ATTESTED]
         if isinstance(target, dict) and "round" in target and not fact.is_legacy:
             # A machine that had missed a reopening may have written the target since.
-            target = {**target, "round": fact.data.get("round", 0)}
-        approvals = {str(it.data.get("name")): it for it in given}
-        return cls(fact, document, approvals, _missing(needs, given), target, _hold(holds, given))
+            target = {**target, "round": fact.round}
+        approvals = {it.name: it for it in given}
+        return cls(fact, approvals, _missing(needs, given), target, _hold(holds, given))
+
+    @property
+    def document(self) -> Mapping[str, Json]:
+        """The stored submission: `attempt`, `by`, `commit`, `files` and `needs`."""
+        return self.fact.document
+
+    @property
+    def is_approved(self) -> bool:
+        """Whether it has the approvals that its gates ask for. A hold may ask for more."""
+        return not self.missing_as_delivered
 
     @property
     def hlc(self) -> int:
@@ -91,8 +97,7 @@ class Delivery:
     @property
     def tests_reason(self) -> str | None:
         verdict = self.approvals.get(ATTESTED)
-        reason = verdict and verdict.data.get(TESTS_REASON)
-        return reason if isinstance(reason, str) else None
+        return verdict.tests_reason if verdict else None
 
     @property
     def missing(self) -> frozenset[Verdict]:
@@ -108,23 +113,24 @@ class Delivery:
         return Stage.LANDING if self.target and not self.missing else Stage.REVIEW
 
 
-def _missing(needs: Sequence[Json], approvals: Iterable[Fact]) -> frozenset[Verdict]:
-    given = [fact.data.get("name") for fact in approvals]
-    names: tuple[Verdict, ...] = () if OVERRIDE in given else (ATTESTED, REVIEWED)
+def _missing(needs: Sequence[Json], approvals: Iterable[Approved]) -> frozenset[Verdict]:
+    given = {approval.name for approval in approvals}
+    if OVERRIDE in given:
+        return frozenset()
+    names: tuple[Verdict, ...] = (ATTESTED, REVIEWED)
     return frozenset(name for name in names if name in needs and name not in given)
 
 
-def _hold(holds: Sequence[Fact], approvals: Sequence[Fact]) -> Hold | None:
+def _hold(holds: Sequence[Held], approvals: Sequence[Approved]) -> Hold | None:
+    """Return a delivery's holds as one, with the reason of the last that still waits."""
     if not holds:
         return None
-
-    def texts(hold: Fact, key: str) -> tuple[str, ...]:
-        return tuple(map(str, hold.data[key])) if isinstance(hold.data.get(key), list) else ()
-
-    def lacks(hold: Fact) -> frozenset[Verdict]:
-        return _missing(texts(hold, "needs"), (it for it in approvals if it.saw(hold)))
-
-    shown = next(filter(lacks, reversed(holds)), holds[-1])
-    keys = tuple(dict.fromkeys(key for hold in holds for key in texts(hold, "keys")))
-    missing = frozenset(name for hold in holds for name in lacks(hold))
-    return Hold(str(shown.data.get("reason")), texts(shown, "files"), keys, missing)
+    shown = holds[-1]
+    missing: set[Verdict] = set()
+    for hold in holds:
+        informed = [approval for approval in approvals if approval.saw(hold)]
+        if lacking := _missing(hold.needs, informed):
+            missing |= lacking
+            shown = hold
+    keys = tuple(dict.fromkeys(key for hold in holds for key in hold.keys))
+    return Hold(shown.reason, shown.files, keys, frozenset(missing))

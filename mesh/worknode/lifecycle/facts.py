@@ -1,74 +1,26 @@
-"""The facts of a task's history, and how they are stored."""
+"""The kinds of fact in a task's history."""
 
 from __future__ import annotations
 
-import hashlib
-import struct
-from collections.abc import Iterator, Mapping
-from enum import IntEnum
-from typing import Final, NamedTuple
+from collections.abc import Mapping
+from typing import Final
 
-from capability.ids import NodeKey
-from capability.ops import NS_APPROVAL, NS_PLAN, NS_WORK
-from capability.values import TAG_LIST, Value
-from crdt.cells import LOG, Dot, DotCell, dot_entry, dot_index
-from crdt.codec import encode_valid
-from mesh.worknode.record import Worknode
-from mesh.worknode.task_state import EntryOrder
-from mesh.worknode.text import Json, from_json, to_json
+from capability.ids import NodeKey, WorknodeId
+from crdt.cells import Dot, dot_index
+from crdt.classes import frozen
+from mesh.worknode.text import Json
 
-HISTORY: Final = "_history"
-LOGS: Final = tuple((ns, HISTORY, LOG) for ns in (NS_WORK, NS_APPROVAL, NS_PLAN))
 #: Of a node's key or a task's id. Only a few of either meet in one history.
 PREFIX_BYTES: Final = 4
-_SEEN: Final = struct.Struct(f">{PREFIX_BYTES}sQ")
-_KEY_BYTES: Final = 16
 
 
-class Kind(IntEnum):
-    """What a fact says, and the keys of its data. The numbers are stored."""
-
-    #: Nothing: the status and registers in its entry only follow from other facts.
-    MIRRORED = 0
-    #: `document`, and the `round` of its target.
-    DELIVERED = 1
-    #: A verdict on a delivery: `name`, `by`, and `rejects`.
-    REVIEWED = 2
-    #: `needs`, `keys`, `reason` and `files`.
-    HELD = 3
-    #: A delivery went back to an agent, or a run failed.
-    RETURNED = 4
-    #: The entry's result completes the task; with a `landing`, and what a revert needs of it.
-    ACCEPTED = 5
-    #: A caller set the `status`. `reopens` is the last attempt of a task that was done. A
-    #: cancellation has its `reason`, and lists the tasks below that were `finished`.
-    DECIDED = 6
-    #: A node cancelled the task by a rule; as a `stray` if its breakdown does not run.
-    DROPPED = 7
-    #: A node took back a drop, or a landing that its target has lost.
-    UNDONE = 8
-    #: The decision on a breakdown: `subtasks`, `by` and `rejection`.
-    PLANNED = 9
-    #: A verdict on a goal, which is a person's in the PLAN namespace: `met`, `basis`, `evidence`, …
-    JUDGED = 10
-    #: The subtasks of a goal without a judge have completed it.
-    SETTLED = 11
-
-
-#: The kinds that count in each log, so that a fact needs the same permission as its register.
-_KINDS: Final[Mapping[int, frozenset[Kind]]] = {
-    NS_WORK: frozenset(Kind) - {Kind.REVIEWED, Kind.PLANNED},
-    NS_APPROVAL: frozenset({Kind.REVIEWED, Kind.ACCEPTED}),
-    NS_PLAN: frozenset({Kind.PLANNED, Kind.JUDGED}),
-}
-
-
-class Fact(NamedTuple):
+@frozen
+class Fact:
     """
-    One event of a history. Any member may have written `data`, so its values have no fixed types.
+    What all facts have: who wrote it, when, and with what knowledge.
 
     Attributes:
-        about: The key of a delivery; empty if it names none.
+        about: The key of the delivery that it names; empty if it names none.
         seen: By the prefix of each other author, the timestamp of their last write that this one
             had. None if `legacy` has derived the fact.
     """
@@ -76,14 +28,12 @@ class Fact(NamedTuple):
     hlc: int
     author: NodeKey
     dot: Dot
-    ns: int
-    kind: Kind
     about: bytes
-    data: Mapping[str, Json]
-    seen: Mapping[bytes, int] | None = None
+    seen: Mapping[bytes, int] | None
 
     @property
     def place(self) -> tuple[int, NodeKey, int]:
+        """Its position by the clock. A fact comes after everything that it has seen."""
         return self.hlc, self.author, dot_index(self.dot)
 
     @property
@@ -99,35 +49,201 @@ class Fact(NamedTuple):
         return other.hlc <= self.seen.get(other.author[:PREFIX_BYTES], 0)
 
 
-def key_of(document: Value) -> bytes:
-    """Return a delivery's key. It is a digest, so that no approval covers another commit."""
-    return hashlib.blake2b(encode_valid(document), digest_size=_KEY_BYTES).digest()
+# -- work -----------------------------------------------------------------------------------------
 
 
-def member(pairs: Value, name: str) -> Value:
-    """Return one value of a stored object, as it is stored."""
-    for pair in pairs if isinstance(pairs, tuple) else ():
-        if isinstance(pair, tuple) and len(pair) == 2 and pair[0] == name:
-            return pair[1]
-    return None
+@frozen
+class Delivered(Fact):
+    """An agent submitted work, or a goal's breakdown. `round` is that of its target."""
+
+    document: Mapping[str, Json]
+    round: int
 
 
-def encode_fact(kind: Kind, seen: Mapping[bytes, int], about: bytes, data: Json) -> Value:
-    vector = b"".join(_SEEN.pack(*item) for item in sorted(seen.items()))
-    return TAG_LIST, int(kind), vector, about, from_json(data)
+@frozen
+class Approved(Fact):
+    """
+    A reviewer approved the delivery that this names.
+
+    Attributes:
+        name: A validator's `attested`, or a person's `reviewed` or `override`.
+        tests_reason: Why the old tests may fail, if the reviewer was shown that they do.
+    """
+
+    name: str
+    by: str | None
+    tests_reason: str | None
+
+    @property
+    def data(self) -> Mapping[str, Json]:
+        return {"by": self.by}
 
 
-def stored_facts(record: Worknode, order: EntryOrder) -> Iterator[Fact]:
-    """Yield the well-formed facts of a task, in any order."""
-    for log in LOGS:
-        cell, ns = record.cells.get(log), log[0]
-        for dot, (hlc, value) in cell.dots.items() if isinstance(cell, DotCell) else ():
-            match value:
-                case (_, int(kind), bytes(vector), bytes(about), pairs, *_) if (
-                    kind in _KINDS[ns]
-                    and not len(vector) % _SEEN.size
-                    and isinstance(data := to_json(pairs), dict)
-                ):
-                    key = key_of(member(pairs, "document")) if kind == Kind.DELIVERED else about
-                    author, seen = order(dot_entry(dot))[0], dict(_SEEN.iter_unpack(vector))
-                    yield Fact(hlc, author, dot, ns, Kind(kind), key, data, seen)
+@frozen
+class Rejected(Fact):
+    """A reviewer rejected the delivery that this names."""
+
+    is_by_person: bool
+
+
+@frozen
+class Held(Fact):
+    """A lander wants the verdicts in `needs` before it lands the delivery that this names."""
+
+    needs: tuple[str, ...]
+    keys: tuple[str, ...]
+    reason: str
+    files: tuple[str, ...]
+
+
+@frozen
+class Returned(Fact):
+    """A delivery went back to an agent, as after a conflict, or a run failed."""
+
+
+@frozen
+class Accepted(Fact):
+    """
+    Work completed the task: it landed, got its last approval, or needed neither.
+
+    Attributes:
+        landing: The lander's record; empty if the task has no target.
+        pull_request: The number of its pull request, or 0.
+        carrier: The pull request that merged it, if that was another one.
+    """
+
+    landing: Mapping[str, Json]
+    pull_request: int
+    carrier: Json
+
+
+# -- callers' decisions ---------------------------------------------------------------------------
+
+
+@frozen
+class Decided(Fact):
+    """
+    A caller set the status, in one of the four ways below.
+
+    Attributes:
+        reopens: The task's last attempt if the caller saw it done, and otherwise None.
+    """
+
+    reopens: int | None
+
+
+@frozen
+class Queued(Decided):
+    """A caller gave the task to the agents again, as by `reopen`, `revert` or `answer`."""
+
+
+@frozen
+class Closed(Decided):
+    """A caller declared the task completed, without a result."""
+
+
+@frozen
+class Cancelled(Decided):
+    """
+    A caller cancelled the task.
+
+    Attributes:
+        finished: The hexadecimal prefixes of the tasks below it that the caller saw done. None if
+            they were not recorded.
+    """
+
+    reason: str | None
+    finished: frozenset[str] | None
+
+
+@frozen
+class SetAside(Decided):
+    """A caller set any other status, such as `blocked`."""
+
+    status: str
+
+
+# -- nodes' own rules -----------------------------------------------------------------------------
+
+
+@frozen
+class Dropped(Fact):
+    """A node cancelled a subtask: to plan again, or as a *stray* whose breakdown does not run."""
+
+    is_stray: bool
+
+
+@frozen
+class Undone(Fact):
+    """A node took back a drop, or a landing that its target has lost."""
+
+
+@frozen
+class Mirrored(Fact):
+    """The status and registers in this fact's entry decide nothing."""
+
+
+# -- goals ----------------------------------------------------------------------------------------
+
+
+@frozen
+class Planned(Fact):
+    """The decision on a breakdown, which is one of the two below."""
+
+    subtasks: tuple[WorknodeId, ...]
+
+
+@frozen
+class PlanApproved(Planned):
+    """The subtasks may run."""
+
+
+@frozen
+class PlanRejected(Planned):
+    """A person sent the breakdown back to its planner."""
+
+    reason: str
+
+
+@frozen
+class Judged(Fact):
+    """
+    A verdict on a goal, which is one of the three below.
+
+    Attributes:
+        basis: A digest of the goal's text and of the work that was judged.
+        attempt: That of the judge's claim, or 0.
+        round: How many times in a row the goal has now been judged, or 0.
+    """
+
+    is_by_person: bool
+    by: str | None
+    basis: str | None
+    evidence: str | None
+    commit: str | None
+    attempt: int
+    round: int
+
+
+@frozen
+class Met(Judged):
+    """A judge or a person found the goal met."""
+
+
+@frozen
+class NotMet(Judged):
+    """A judge found the goal not met."""
+
+
+@frozen
+class Objected(Judged):
+    """A person found the goal not met."""
+
+
+@frozen
+class Settled(Fact):
+    """A node completed a goal that has no judge, since its subtasks were done."""
+
+
+#: The facts by which a task can be done.
+Completion = Accepted | Closed | Met | Settled

@@ -23,7 +23,8 @@ from mesh.worknode.delivery import (
     REVIEWED,
 )
 from mesh.worknode.goals import DECISION, JUDGEMENT
-from mesh.worknode.lifecycle.facts import Fact, Kind, key_of, member
+from mesh.worknode.lifecycle.encoding import Header, Kind, acceptance, decode_fact, key_of, member
+from mesh.worknode.lifecycle.facts import Accepted, Fact, Mirrored, Returned, Undone
 from mesh.worknode.record import Worknode
 from mesh.worknode.task_state import (
     COMPLETED,
@@ -35,7 +36,7 @@ from mesh.worknode.task_state import (
     is_status_change,
     sort_key,
 )
-from mesh.worknode.text import Json, to_json
+from mesh.worknode.text import to_json
 
 #: The statuses that accompany a delivery, a question or the release of a claim.
 _INCIDENTAL: Final = frozenset({"in_progress", "blocked"})
@@ -58,20 +59,22 @@ def legacy_facts(record: Worknode, state: TaskState, explained: Collection[int])
         cell = record.cells.get((ns, name, REGISTER))
         if not isinstance(cell, RegisterCell) or dot_entry(cell.dot) in explained:
             continue
-        author, data = state.order(dot_entry(cell.dot))[0], to_json(cell.value)
-        fact = Fact(cell.hlc, author, cell.dot, ns, kind, b"", data)
+        header = Header(cell.hlc, state.order(dot_entry(cell.dot))[0], cell.dot)
+        data = to_json(cell.value)
         if not isinstance(data, dict):
             if kind is Kind.DELIVERED:
-                yield fact._replace(kind=Kind.RETURNED, data={})
-        elif kind is Kind.DELIVERED:
-            yield fact._replace(about=key_of(cell.value), data={"document": data})
+                # A lander withdraws a delivery by clearing its register.
+                yield Returned(*header)
+            continue
+        if kind is Kind.DELIVERED:
+            header = header._replace(about=key_of(cell.value))
+            data = {"document": data}
         elif kind is Kind.ACCEPTED:
-            yield fact._replace(data={"landing": data})
+            data = {"landing": data}
         elif kind in {Kind.REVIEWED, Kind.HELD}:
+            header = header._replace(about=key_of(member(cell.value, "delivered")))
             data |= {"name": name, "rejects": bool(data.get("findings"))}
-            yield fact._replace(about=key_of(member(cell.value, "delivered")))
-        else:
-            yield fact
+        yield decode_fact(header, ns, kind, data)
     yield from _step_facts(record, state, explained)
 
 
@@ -83,26 +86,27 @@ def _step_facts(record: Worknode, state: TaskState, explained: Collection[int]) 
         if step.code == OP_RESULT and not is_ok(step):
             claim = state.claims.get((state.order(entry)[0], step.attempt))
             if claim is not None and state.outcomes[claim.at] == FAILED:
-                yield _fact(state, step, Kind.RETURNED)
+                yield Returned(*_header(state, step))
         elif is_status_change(step):
+            header = _header(state, step)
             reopens = state.outcomes[step.at] == REOPENED
             if step.value in _INCIDENTAL:
                 incidental = _incidental_entries(record) if incidental is None else incidental
                 if entry in incidental:
-                    yield _fact(state, step, Kind.UNDONE if reopens else Kind.MIRRORED)
+                    yield Undone(*header) if reopens else Mirrored(*header)
                     continue
             more = {"reopens": 0} if reopens else {}
-            yield _fact(state, step, Kind.DECIDED, status=step.value or "", **more)
+            yield decode_fact(header, NS_WORK, Kind.DECIDED, {"status": step.value, **more})
 
 
-def legacy_completion(record: Worknode, state: TaskState, explained: set[int]) -> Fact | None:
+def legacy_completion(record: Worknode, state: TaskState, explained: set[int]) -> Accepted | None:
     """Return the completion that replay shows, unless its entry is in *explained*."""
     step = state.result or (last_status(record, state) if state.status == COMPLETED else None)
     if step is None or dot_entry(step.at) in explained:
         return None
     cell = record.cells.get((NS_PLAIN, LANDED, REGISTER))
     landing = to_json(cell.value) if state.result and isinstance(cell, RegisterCell) else None
-    return _fact(state, step, Kind.ACCEPTED, landing=landing)
+    return acceptance(_header(state, step), {"landing": landing})
 
 
 def last_status(record: Worknode, state: TaskState) -> Step | None:
@@ -111,8 +115,8 @@ def last_status(record: Worknode, state: TaskState) -> Step | None:
     return max(steps, key=lambda step: sort_key(step, state.order), default=None)
 
 
-def _fact(state: TaskState, step: Step, kind: Kind, **data: Json) -> Fact:
-    return Fact(step.hlc, state.order(dot_entry(step.at))[0], step.at, NS_WORK, kind, b"", data)
+def _header(state: TaskState, step: Step) -> Header:
+    return Header(step.hlc, state.order(dot_entry(step.at))[0], step.at)
 
 
 def _incidental_entries(record: Worknode) -> set[int]:

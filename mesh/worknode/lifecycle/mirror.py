@@ -14,7 +14,8 @@ from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.writes import ClaimTask, FinishTask, SetRegister, Write
 from mesh.worknode.delivery import DELIVERED, LAND, LANDED, RESULT
-from mesh.worknode.lifecycle.facts import Kind
+from mesh.worknode.lifecycle.encoding import Kind
+from mesh.worknode.lifecycle.facts import Accepted, Cancelled
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
 from mesh.worknode.lifecycle.writer import REASON, HistoryWriter, status_write
@@ -34,15 +35,10 @@ def mirror_writes(writer: HistoryWriter) -> list[Write]:
 
 
 def _status_writes(writer: HistoryWriter, history: History, released: History) -> list[Write]:
-    task, state, done, delivery = writer.task, history.state, history.completion, history.current
+    task, state, done = writer.task, history.state, history.completion
+    if isinstance(done, Accepted) and not done.is_legacy and state.result is None:
+        return _result_writes(writer, history)
     status = standing_status(history)
-    if done and done.kind is Kind.ACCEPTED and not done.is_legacy and state.result is None:
-        if writer.store.worknodes[task].is_exclusive:
-            return []
-        if state.is_ended:
-            return [status_write(task, "in_progress")]
-        claim = ClaimTask(task, 0, over=state.holder.at if state.holder else None)
-        return [claim, FinishTask(task, ok=True, account=history.result_of(delivery))]
     if status == CANCELLED:
         is_shown = standing_status(released) == CANCELLED
     elif status == FAILED and state.status in CLOSED:
@@ -51,9 +47,24 @@ def _status_writes(writer: HistoryWriter, history: History, released: History) -
     else:
         is_shown = status in {state.status, FAILED, ""}
     if status != COMPLETED and state.status == COMPLETED and history.register(REASON):
-        reason = history.cancellation and history.cancellation.data.get("reason")
+        # The stored reason is that of a completion which does not stand.
+        cancellation = history.cancellation
+        reason = cancellation.reason if isinstance(cancellation, Cancelled) else None
         return [status_write(task, status), SetRegister(task, NS_PLAIN, REASON, from_json(reason))]
     return [] if is_shown else [status_write(task, status)]
+
+
+def _result_writes(writer: HistoryWriter, history: History) -> list[Write]:
+    """Return the next step in giving replay the result that it has lost to a later status."""
+    task, state = writer.task, history.state
+    if writer.store.worknodes[task].is_exclusive:
+        # Only the voters can grant its claim.
+        return []
+    if state.is_ended:
+        # An ended task cannot be claimed. The next pass writes the result.
+        return [status_write(task, "in_progress")]
+    claim = ClaimTask(task, 0, over=state.holder.at if state.holder else None)
+    return [claim, FinishTask(task, ok=True, account=history.result_of(history.current))]
 
 
 def _register_writes(task: WorknodeId, history: History, released: History) -> Iterator[Write]:

@@ -27,16 +27,30 @@ def status_of(record: Worknode, task_state: TaskState) -> str:
 
 def standing_status(history: History) -> str:
     """Return the status that follows from the facts, whichever write came last."""
-    record, state, delivery = history.record, history.state, history.current
-    if history.completion or history.cancellation:
-        return COMPLETED if history.completion else CANCELLED
-    status = status_of(record, state)
-    # Two machines that return one delivery count two failures, perhaps after the next delivery.
-    is_overtaken = history.stored and delivery and state.status in FREE and status == FAILED
-    is_marked = status == "in_progress" and not state.holder and history.is_status_incidental
-    if status in CLOSED or is_overtaken or (is_marked and not is_plain(record)):
-        status = "in_progress" if delivery else FAILED if _is_spent(record, state) else "pending"
-    return status
+    if history.completion:
+        return COMPLETED
+    if history.cancellation:
+        return CANCELLED
+    replayed = status_of(history.record, history.state)
+    if not _is_outdated(replayed, history):
+        return replayed
+    if history.current:
+        return "in_progress"
+    return FAILED if _is_spent(history.record, history.state) else "pending"
+
+
+def _is_outdated(replayed: str, history: History) -> bool:
+    """Whether the status by the clock is wrong for a task that is neither done nor cancelled."""
+    if replayed == FAILED:
+        # Two machines that return one delivery count two failures, perhaps after the next delivery.
+        is_out_of_retries = history.state.status in FREE
+        return is_out_of_retries and bool(history.stored) and history.current is not None
+    if replayed == "in_progress":
+        if history.state.holder or is_plain(history.record):
+            return False
+        # The delivery that has set this status may have ended since.
+        return history.is_status_incidental
+    return replayed in CLOSED
 
 
 def _is_spent(record: Worknode, task_state: TaskState) -> bool:

@@ -23,12 +23,15 @@ from mesh.worknode.delivery import (
 )
 from mesh.worknode.gates import checked_task, gates_over
 from mesh.worknode.goals import COMPLETED_BY, DECISION, JUDGEMENT, is_goal
-from mesh.worknode.lifecycle.deliveries import TESTS_REASON, Delivery
-from mesh.worknode.lifecycle.facts import HISTORY, PREFIX_BYTES, Kind, encode_fact, member
+from mesh.worknode.lifecycle.deliveries import Delivery
+from mesh.worknode.lifecycle.encoding import HISTORY, TESTS_REASON, Kind, encode_fact, member
+from mesh.worknode.lifecycle.facts import PREFIX_BYTES
 from mesh.worknode.lifecycle.history import History, history_of, is_plain
+from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import CANCELLED, COMPLETED, FREE
 from mesh.worknode.text import Json, from_json
+from mesh.worknode.view import kind_of
 
 #: The items below a task that its cancellation reads. With more, the clock decides what came later.
 _BELOW_MAX: Final = 2_000
@@ -39,6 +42,13 @@ _REASON_CHARACTERS_MAX: Final = 4_000
 def status_write(item: WorknodeId, status: Value) -> Write:
     """Return a caller's decision on a status. `Context.submit` adds its fact, by `explain`."""
     return SetRegister(item, *STATUS, status)
+
+
+def _reason_in(batch: Sequence[Write]) -> str | None:
+    for write in batch:
+        if isinstance(write, SetRegister) and write.name == REASON and isinstance(write.value, str):
+            return write.value
+    return None
 
 
 @frozen
@@ -142,9 +152,24 @@ class HistoryWriter:
 
     # -- statuses -------------------------------------------------------------------------------
 
+    def decided(self, status: Value, reason: str | None = None) -> list[Write]:
+        """Set a status as the caller's decision. An item that is no task gets no fact."""
+        is_task = kind_of(self.store, self.task) in CLAIMABLE
+        fact = self._decision(status, reason) if is_task else []
+        why = [self._set(REASON, reason)] if reason else []
+        return [*fact, status_write(self.task, status), *why]
+
+    def queued(self) -> list[Write]:
+        return self.decided("pending")
+
+    def cancelled(self, reason: str | None = None) -> list[Write]:
+        return self.decided(CANCELLED, reason)
+
     def marked(self, status: str) -> list[Write]:
         """Set a status that decides nothing, such as that of a question."""
-        fact = self.fact(Kind.MIRRORED) if self._is_tracked() else []
+        # Without a fact, `blocked` could later be read as a decision, even on a plain task.
+        needs_fact = status == "blocked" or self._is_tracked()
+        fact = self.fact(Kind.MIRRORED) if needs_fact else []
         return [*fact, status_write(self.task, status)]
 
     def created(self) -> list[Write]:
@@ -162,15 +187,17 @@ class HistoryWriter:
         return [*self.fact(Kind.UNDONE), status_write(self.task, "pending")]
 
     def explain(self, batch: Sequence[Write]) -> list[Write]:
-        """Return the facts that a result or a status lacks, among the writes on this task."""
-        facts = [it for it in batch if isinstance(it, Append) and it.name == HISTORY]
+        """Return the facts that *batch* lacks for a result, or for a status set as any field."""
+        logs = {it.ns for it in batch if isinstance(it, Append) and it.name == HISTORY}
         for write in reversed(batch):
             if isinstance(write, FinishTask):
-                return self._finished(write, {fact.ns for fact in facts})
-            is_status = isinstance(write, SetRegister) and (write.ns, write.name) == STATUS
+                return self._finished(write, logs)
+            if not isinstance(write, SetRegister) or (write.ns, write.name) != STATUS:
+                continue
             # An import dates its writes back, in order to be judged by the clock.
-            if isinstance(write, SetRegister) and is_status and not facts and write.at_ms is None:
-                return self._decided(write.value if isinstance(write.value, str) else "", batch)
+            is_imported = write.at_ms is not None
+            if not logs and not is_imported:
+                return self._decision(write.value, _reason_in(batch))
         return []
 
     def _finished(self, finish: FinishTask, logs: set[int]) -> list[Write]:
@@ -185,18 +212,17 @@ class HistoryWriter:
             return []
         return self.fact(Kind.ACCEPTED, self.history.current)
 
-    def _decided(self, status: str, batch: Sequence[Write]) -> list[Write]:
+    def _decision(self, value: Value, reason: str | None) -> list[Write]:
+        status = value if isinstance(value, str) else ""
         state = self.store.task_state(self.task)
         is_requeued = status in FREE and (state.claims or state.is_ended)
         if checked_task(self.store, self.task) or not (is_requeued or self._is_tracked()):
             return []
-        texts = (it.value for it in batch if isinstance(it, SetRegister) and it.name == REASON)
-        reason = next((it[:_REASON_CHARACTERS_MAX] for it in texts if isinstance(it, str)), None)
         is_reopened = status != COMPLETED and self.history.completion is not None
         return self.fact(
             Kind.DECIDED,
             status=status,
-            reason=reason,
+            reason=reason and reason[:_REASON_CHARACTERS_MAX],
             reopens=state.highest_attempt if is_reopened else None,
             finished=self._finished_below() if status == CANCELLED else None,
         )
