@@ -6,8 +6,13 @@ length of its own, and the claimant waits until it has that much in turn. A comp
 peer wrote earlier has then arrived, and the peer cannot write one later. So of two connected nodes
 only the winner starts, however busy they are.
 
-Confirmation is advisory. After a timeout the work starts anyway, and the peer is not awaited again
-until it has answered. Nodes that cannot be asked are given a fixed time to hear of the claim.
+A *rival* is a peer from which a competing claim may come. It is awaited for long, since that wait
+is what slows an overloaded mesh down: a node that went on without it would write faster than its
+peers can read, and fall ever further out of step with them. A peer that is cut off loses its link
+within seconds, which ends the wait.
+
+Confirmation is still advisory. After a timeout the work starts anyway, and the peer is not awaited
+again until it has answered. Nodes that cannot be asked are given a fixed time to hear of the claim.
 """
 
 from __future__ import annotations
@@ -27,8 +32,10 @@ from mesh.swarm.selection import propagation_s
 
 #: Hello feature bit: the node answers `Written`.
 FEATURE_CONFIRM: Final = 16
-#: The longest wait for a peer. Requests in progress are bounded by the driver.
+#: The longest wait for a peer that is no rival. Requests in progress are bounded by the driver.
 CONFIRM_MS_MAX: Final = 2_000
+#: The longest wait for a rival: half of the time after which a caller gives up on its node.
+RIVAL_MS_MAX: Final = 15_000
 
 
 @frozen
@@ -68,19 +75,28 @@ class _Link:
     confirmed: int = 0
     #: How much of it the peer has said that it stores.
     stored: int = 0
-    #: An answer that names entries which have not arrived yet.
-    response: Seen | None = None
-    is_late: bool = False
-    #: The peer's unanswered request.
-    peer_request: int | None = None
+    #: The answers and the peer's requests that name entries which have not arrived yet. The oldest
+    #: is kept beside the latest, which a node that lags behind a busy peer would never reach.
+    responses: list[Seen] = field(factory=list)
+    peer_requests: list[int] = field(factory=list)
+    is_rival: bool = False
+    #: The timeout that has passed since its last answer; 0 if none has.
+    missed_ms: int = 0
+
+    @property
+    def timeout_ms(self) -> int:
+        return RIVAL_MS_MAX if self.is_rival else CONFIRM_MS_MAX
+
+    def holds_up(self, request: _Request) -> bool:
+        return self.confirmed < request.seq and self.missed_ms < self.timeout_ms
 
 
 @frozen
 class _Request:
     number: int
     seq: int
+    began_ms: int
     earliest_ms: int
-    latest_ms: int
 
 
 @define
@@ -92,7 +108,6 @@ class Confirmations:
     encode: Callable[[Written | Seen], bytes]
     _links: dict[int, _Link] = field(factory=dict)
     _requests: list[_Request] = field(factory=list)
-    _checked_ms: int = 0
 
     message_types: tuple[type, ...] = (Written, Seen)
 
@@ -112,11 +127,14 @@ class Confirmations:
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
         is_partial = not others <= {state.peer for state in self._links.values()}
         earliest_ms = now.mono_ms + (round(1000 * propagation_s(beats)) if is_partial else 0)
-        self._requests.append(
-            _Request(item.request, seq, earliest_ms, now.mono_ms + CONFIRM_MS_MAX)
-        )
+        self._requests.append(_Request(item.request, seq, now.mono_ms, earliest_ms))
         effects: list[Effect] = []
         for link, state in self._links.items():
+            beat = beats.last_beat(state.peer)
+            # A peer that has never answered may be copying the mesh, and relays nothing yet.
+            relays_claims = is_partial and state.stored > 0
+            if relays_claims or (beat is not None and beat.idle):
+                state.is_rival = True
             if state.requested < seq:
                 state.requested = seq
                 effects.append(Send(link, self.encode(Written(seq))))
@@ -127,9 +145,9 @@ class Confirmations:
         if state is None:
             return []
         if isinstance(message, Written):
-            state.peer_request = message.seq
+            state.peer_requests[1:], state.is_rival = [message.seq], True
         else:
-            state.response, state.stored = message, message.seq
+            state.responses[1:], state.stored = [message], message.seq
         return self.tick(now)
 
     def up_to_date(self) -> set[NodeKey]:
@@ -139,39 +157,44 @@ class Confirmations:
 
     @property
     def deadline(self) -> int | None:
-        deadlines = (
-            request.earliest_ms if request.earliest_ms > self._checked_ms else request.latest_ms
-            for request in self._requests
-        )
-        return min(deadlines, default=None)
+        return min(map(self._due_ms, self._requests), default=None)
+
+    def _due_ms(self, request: _Request) -> int:
+        timeouts = [state.timeout_ms for state in self._links.values() if state.holds_up(request)]
+        return request.began_ms + min(timeouts) if timeouts else request.earliest_ms
 
     def tick(self, now: Now) -> list[Effect]:
         """Answer peers whose entries have arrived, and finish the requests that are due."""
-        self._checked_ms = now.mono_ms
         effects = [effect for link in self._links for effect in self._advance(link)]
         pending, self._requests = self._requests, []
         for request in pending:
-            behind = [s for s in self._links.values() if s.confirmed < request.seq]
-            if now.mono_ms >= request.latest_ms:
-                for state in behind:
-                    state.is_late = True
-            if now.mono_ms >= request.earliest_ms and all(state.is_late for state in behind):
-                effects.append(Reply(request.number))
-            else:
+            is_held_up = False
+            for state in self._links.values():
+                if not state.holds_up(request):
+                    continue
+                if now.mono_ms >= request.began_ms + state.timeout_ms:
+                    state.missed_ms = state.timeout_ms
+                else:
+                    is_held_up = True
+            if is_held_up or now.mono_ms < request.earliest_ms:
                 self._requests.append(request)
+            else:
+                effects.append(Reply(request.number))
         return effects
 
     def _advance(self, link: int) -> list[Effect]:
         state = self._links[link]
-        if state.response is None and state.peer_request is None:
+        if not state.responses and not state.peer_requests:
             return []
         stored = self._seq(state.peer)
-        if state.response is not None and stored >= state.response.own_seq:
-            state.confirmed = max(state.confirmed, min(state.response.seq, state.requested))
-            state.response, state.is_late = None, False
-        if state.peer_request is None or stored < state.peer_request:
+        for response in state.responses:
+            if response.own_seq <= stored:
+                state.confirmed = max(state.confirmed, min(response.seq, state.requested))
+                state.missed_ms = 0
+        state.responses = [response for response in state.responses if response.own_seq > stored]
+        if all(seq > stored for seq in state.peer_requests):
             return []
-        state.peer_request = None
+        state.peer_requests = [seq for seq in state.peer_requests if seq > stored]
         return [Send(link, self.encode(Seen(stored, self._seq(self.beats.signer.public))))]
 
     def _seq(self, author: NodeKey) -> int:

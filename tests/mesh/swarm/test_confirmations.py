@@ -2,17 +2,29 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+from types import SimpleNamespace
+
 import pytest
 from attrs import define, field
 
 from capability.ids import CLASS_SHARED, WorknodeId, worknode_id
 from crdt.cells import dot_entry
-from mesh.core.effects import Reply
-from mesh.core.inputs import Confirm
-from mesh.core.limits import BEAT_MS
+from mesh.core.effects import Reply, Send
+from mesh.core.inputs import Confirm, Now
+from mesh.core.limits import BEAT_MS, KEEPALIVE_TIMEOUT_MS
+from mesh.core.ports import Peer
 from mesh.core.writes import ClaimTask, Create
 from mesh.engine import hello
-from mesh.swarm.confirmations import CONFIRM_MS_MAX, FEATURE_CONFIRM
+from mesh.swarm.confirmations import (
+    CONFIRM_MS_MAX,
+    FEATURE_CONFIRM,
+    RIVAL_MS_MAX,
+    Confirmations,
+    Seen,
+    Written,
+)
+from mesh.swarm.heartbeats import Beats
 from mesh.swarm.selection import PROPAGATION_S
 from simulations.host import Host
 from simulations.watch import Watcher
@@ -95,3 +107,73 @@ def test_older_peers_are_given_a_fixed_time(monkeypatch: pytest.MonkeyPatch) -> 
         <= scene.confirmation_s(scene.world.hosts[0], scene.tasks[0])
         < 2 * PROPAGATION_S
     )
+
+
+def slow_down(scene: Scene, seconds: int) -> None:
+    """Delay all messages gradually, as growing queues do, so that no link times out."""
+    numbers = [host.number for host in scene.world.hosts]
+    for _ in range(2 * seconds):
+        scene.world.network.conditions.slow_down(permutations(numbers, 2), 500_000)
+        scene.run(2)
+
+
+@pytest.mark.parametrize("lag_s", [3, 6])
+def test_claimants_that_lag_still_agree_on_each_winner(lag_s: int) -> None:
+    scene = Scene.of(3, latency_ms=1, tasks=23)
+    hosts = scene.world.hosts
+    for host, task in zip(hosts, scene.tasks, strict=False):
+        scene.claim(host, task)
+    slow_down(scene, lag_s)
+    races = {}
+    for task in scene.tasks[3:]:
+        races[task] = [scene.claim(host, task) for host in hosts]
+        scene.run(0.5)
+    scene.run(RIVAL_MS_MAX / 1000)
+    for task, requests in races.items():
+        assert len({scene.holders[request][task] for request in requests}) == 1
+
+
+def test_a_slow_peer_that_claims_nothing_holds_up_no_work() -> None:
+    scene = Scene.of(2, latency_ms=1)
+    scene.confirmation_s(scene.world.hosts[0], scene.tasks[0])
+    slow_down(scene, 5)
+    waited_s = scene.confirmation_s(scene.world.hosts[0], scene.tasks[1])
+    assert waited_s == pytest.approx(CONFIRM_MS_MAX / 1000, abs=0.1)
+
+
+def test_a_rival_that_is_cut_off_is_awaited_until_its_link_closes() -> None:
+    scene = Scene.of(2, latency_ms=1)
+    scene.confirmation_s(scene.world.hosts[1], scene.tasks[0])
+    scene.world.partition({0}, {1})
+    request = scene.claim(scene.world.hosts[0], scene.tasks[1])
+    scene.run(KEEPALIVE_TIMEOUT_MS / 1000 + 0.5)
+    assert request in scene.replies
+
+
+def lone_machine(lengths: dict[bytes, int]) -> Confirmations:
+    """Return the machine of the node `own`, with a link to `peer` and lanes of *lengths*."""
+    port = SimpleNamespace(row=lambda author, _: SimpleNamespace(seq=lengths[author]))
+    beats = Beats(b"", SimpleNamespace(public=b"own"), None, None, None)
+    machine = Confirmations(port, beats, lambda message: message)
+    machine.ready(1, Peer(b"peer", FEATURE_CONFIRM, (), ""), Now(0, 0))
+    return machine
+
+
+def test_messages_that_keep_overtaking_their_entries_are_still_answered() -> None:
+    machine, now = lone_machine(lengths := {b"own": 1, b"peer": 0}), Now(0, 0)
+    machine.confirm(Confirm(7), now)
+    for seq in (1, 2, 3):
+        assert machine.handle(1, Written(seq), now) + machine.handle(1, Seen(1, seq), now) == []
+    lengths[b"peer"] = 1
+    assert machine.tick(now) == [Send(1, Seen(1, 1)), Reply(7)]
+    lengths[b"peer"] = 3
+    assert machine.tick(now) == [Send(1, Seen(3, 1))]
+
+
+def test_a_rival_that_never_answers_is_awaited_once() -> None:
+    machine = lone_machine({b"own": 1, b"peer": 0})
+    machine.handle(1, Written(0), Now(0, 0))
+    machine.confirm(Confirm(7), Now(0, 0))
+    assert machine.deadline == RIVAL_MS_MAX
+    assert machine.tick(late := Now(RIVAL_MS_MAX, 0)) == [Reply(7)]
+    assert machine.confirm(Confirm(8), late) == [Reply(8)]
