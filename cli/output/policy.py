@@ -112,6 +112,15 @@ def budget_remove(data: dict[str, Any]) -> str:
     return done("removed the budget of", data)
 
 
+def budget_rate(data: list[dict[str, Any]]) -> str:
+    lines = (f"{done('a rate applies to', rate['of'])}\n  {_rate_line(rate)}" for rate in data)
+    return "\n".join(lines) or "✓ no rate applies"
+
+
+def _rate_line(rate: Mapping[str, Any]) -> str:
+    return f"{rate['rate']}, {rate['used']} started in the last period"
+
+
 def usage_record(data: dict[str, Any]) -> str:
     return f"{done('recorded', data)}  attempt {data['attempt']}: {_amounts(data['usage'])}"
 
@@ -210,6 +219,9 @@ def history_lines(item: Mapping[str, Any]) -> list[str]:
     for budget in item.get("budgets", ()):
         owner = "" if budget["of"]["id"] == item["id"] else f", set on {short(budget['of'])}"
         lines.append(f"  budget    {budget_line(budget)}{owner}")
+    for rate in item.get("rates", ()):
+        owner = "" if rate["of"]["id"] == item["id"] else f", set on {short(rate['of'])}"
+        lines.append(f"  rate      {_rate_line(rate)}{owner}")
     return lines
 
 

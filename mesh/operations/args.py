@@ -143,6 +143,11 @@ class BriefArgs(TypedDict):
     trust: tuple[str, ...]
 
 
+class BudgetRateArgs(TypedDict):
+    node: str
+    rate: str
+
+
 class BudgetRemoveArgs(TypedDict):
     node: str
 

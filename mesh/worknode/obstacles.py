@@ -58,6 +58,8 @@ class WaitReason(Enum):
     REPOSITORY = auto()
     #: A budget that covers it is used up.
     BUDGET = auto()
+    #: A rate that covers it allows no further start yet.
+    RATE = auto()
     #: It belongs to a later phase of a plan that advances by itself.
     PHASE = auto()
     #: It conflicted on the same file as another task, which lands first.

@@ -8,7 +8,7 @@ resolved by `mesh.worknode.task_state`; `claim_reaper` releases the claims of en
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from typing import Final
 
@@ -50,6 +50,7 @@ from mesh.features.query.listing import Brief, brief, filter_of
 from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.hard_budgets import is_costly
+from mesh.features.tasks.pacing import ReachedRates, paced
 from mesh.features.tasks.ready import (
     explain,
     list_ready,
@@ -150,23 +151,36 @@ async def claim_best(
             break
         if on_selected is not None:
             on_selected(task)
-        promised = node.tasks.promised
-        promised.add(task)
         with suppress(Conflict, Precondition):  # Another agent claimed it first.
-            try:
-                if pause:
-                    await trio.sleep(pause)
-                    await node.settled()
-                await _claim(context, task, options, task_filter.stack)
-            finally:
-                promised.discard(task)
-            if node.beats.links:
-                await _confirm(context)
-                await node.settled()
-                require_claim_not_lost(context, task)
-            node.waiting.found(session)
-            return work_view(context, task)
+            if await _claim_selected(context, task, pause, options, task_filter.stack):
+                node.waiting.found(session)
+                return work_view(context, task)
     return None
+
+
+async def _claim_selected(
+    context: Context, task: WorknodeId, pause_s: float, options: ClaimOptions, stack: str | None
+) -> bool:
+    """Claim a task and have that confirmed; False if a budget or rate has no room any more."""
+    node, promised = context.node, context.node.tasks.promised
+    async with AsyncExitStack() as until_confirmed:
+        promised.add(task)
+        try:
+            if pause_s:
+                await trio.sleep(pause_s)
+                await node.settled()
+            await until_confirmed.enter_async_context(paced(node, task))
+            _reject_manually_started(context, task)
+            if _limit_error(context, task) is not None:
+                return False
+            await _claim(context, task, options, stack)
+        finally:
+            promised.discard(task)
+        if node.beats.links:
+            await _confirm(context)
+            await node.settled()
+            require_claim_not_lost(context, task)
+    return True
 
 
 async def _confirm(context: Context) -> None:
@@ -227,6 +241,9 @@ async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
 async def claim(context: Context, args: ClaimArgs) -> WorkView:
     await catch_up(context.node)
     task_id = resolve(context.node.replica, args["node"])
+    _reject_manually_started(context, task_id)
+    if error := _limit_error(context, task_id):
+        raise error
     await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
     return work_view(context, task_id)
 
@@ -246,8 +263,6 @@ async def _claim(
     context: Context, task_id: WorknodeId, options: ClaimOptions, stack: str | None = None
 ) -> None:
     """Claim *task_id* for the caller, or raise Conflict or Precondition, with nothing changed."""
-    _reject_manually_started(context, task_id)
-    _check_budget(context, task_id)
     await submit_claim(
         context, prepare_claim(context, task_id, options.offline, stack), branch=options.branch
     )
@@ -327,16 +342,24 @@ def _next_step(context: Context, task_id: WorknodeId, obstacle: Obstacle) -> str
             return next_step_hint("" if obstacle.on or row is None else row.status, short)
 
 
-def _check_budget(context: Context, task_id: WorknodeId) -> None:
+def _limit_error(context: Context, task_id: WorknodeId) -> BackPressure | None:
+    """Return the error for a new claim that a budget or a rate has no room for."""
     replica = context.node.replica
     holder = replica.store.task_state(task_id).holder
-    is_own = holder is not None and Caller.of(context).has_made(replica, holder)
-    if not is_own and (obstacle := over_budget(context, task_id)):
-        raise BackPressure(
+    if holder is not None and Caller.of(context).has_made(replica, holder):
+        return None
+    if obstacle := over_budget(context, task_id):
+        return BackPressure(
             f"a spending budget is used up: {short_id(replica, task_id)} "
             f"{describe_obstacle(replica, obstacle)}",
             hint=f"wait, or raise the budget: mesh budget set {short_id(replica, obstacle.on[0])}",
         )
+    if obstacle := ReachedRates(context).obstacle(task_id):
+        return BackPressure(
+            f"{short_id(replica, task_id)} {describe_obstacle(replica, obstacle)}",
+            hint="wait, or raise the rate: mesh budget rate ITEM RATE",
+        )
+    return None
 
 
 def _reject_manually_started(context: Context, task_id: WorknodeId) -> None:

@@ -23,11 +23,12 @@ from mesh.features.agents.authority import is_agent, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
-from mesh.features.policy.spending import spending_on
+from mesh.features.policy.spending import Spending, spending_on
 from mesh.features.tasks.breakdown import goal_obstacle
 from mesh.features.tasks.delegation import grant_lasts
 from mesh.features.tasks.hard_budgets import hard_obstacle, is_free
 from mesh.features.tasks.instructions import conflicting_fields
+from mesh.features.tasks.pacing import ReachedRates, unwritten_claims
 from mesh.features.tasks.refusals import RefusalIndex, Refusals
 from mesh.features.tasks.returns import turn_obstacle
 from mesh.features.tasks.trust import Trust
@@ -61,6 +62,7 @@ class TaskFilter:
         trust: Whose instructions the caller takes; empty for anyone's.
         accept: A further condition on the task's id.
         remembers: Whether the caller searches again and again, so that refusals are remembered.
+        ignores_rates: Whether to include the tasks that wait for nothing but a rate.
     """
 
     under: str | None = None
@@ -74,6 +76,7 @@ class TaskFilter:
     trust: tuple[str, ...] = ()
     accept: Callable[[WorknodeId], bool] | None = None
     remembers: bool = False
+    ignores_rates: bool = False
 
     @classmethod
     def of(cls, args: Mapping[str, object]) -> TaskFilter:
@@ -120,12 +123,19 @@ def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     hard = [spending for spending in budgets if spending.budget.is_hard]
     if hard and (obstacle := hard_obstacle(context, task_id, hard)):
         return obstacle
-    spent = tuple(spending.subtree for spending in budgets if spending.is_exhausted)
+    spent = tuple(spending.subtree for spending in budgets if _is_used_up(context, spending))
     return (
         Obstacle(WaitReason.BUDGET, "is blocked by the exhausted budget of", spent)
         if spent
         else None
     )
+
+
+def _is_used_up(context: Context, spending: Spending) -> bool:
+    if spending.budget.runs is None:
+        return spending.is_exhausted
+    runs = spending.used.runs + unwritten_claims(context.node, spending.subtree)
+    return evolve(spending, used=spending.used._replace(runs=runs)).is_exhausted
 
 
 @define(eq=False)
@@ -138,6 +148,7 @@ class Eligibility:
     refusals: Refusals | None = field(default=None, init=False)
     _skills: frozenset[str] | None = field(init=False)
     _trust: Trust | None = field(init=False)
+    _rates: ReachedRates | None = field(init=False)
     _may_claim: _TaskPredicate = field(init=False)
     _grant_lasts: _TaskPredicate = field(init=False)
     _plans: dict[WorknodeId, Plan | None] = field(factory=dict, init=False)
@@ -148,6 +159,7 @@ class Eligibility:
         self._skills = None if skills is None else frozenset(map(str.strip, skills.split(",")))
         names = self.task_filter.trust
         self._trust = Trust.of(self.context, names) if names else None
+        self._rates = None if self.task_filter.ignores_rates else ReachedRates(self.context)
         token = self.context.token
         may_work = token is None or token.allows(OPERATIONS["ready"], {"claim": True})
         self._may_claim = permission_filter(self.context, CLAIM) if may_work else lambda _: False
@@ -183,6 +195,10 @@ class Eligibility:
         if refusals is not None and task_id in refusals:
             return False
         row, reason = self.context.node.tasks.row(task_id), None
+        # Thousands of siblings may wait for one rate, so spare them the other rules.
+        parent = row.parent if row is not None and VALIDATE not in row.skills else None
+        if parent is not None and self._rates is not None and self._rates.on(parent):
+            return False
         if self.selects(task_id):
             if accept is not None and not accept(task_id):
                 return False
@@ -230,6 +246,7 @@ class Eligibility:
             or turn_obstacle(self.context, task_id)
             or over_budget(self.context, task_id)
             or (self._trust.obstacle(task_id) if self._trust else None)
+            or (self._rates.obstacle(task_id) if self._rates else None)
         )
 
     def _conflict(self, task_id: WorknodeId) -> Obstacle | None:

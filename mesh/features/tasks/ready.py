@@ -8,6 +8,7 @@ from itertools import islice
 from typing import Final, TypedDict
 
 import trio
+from attrs import evolve
 
 from capability.ids import WorknodeId
 from capability.permissions import APPROVE
@@ -24,6 +25,7 @@ from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
 from mesh.features.tasks.outside_project import warn_of_outsiders
+from mesh.features.tasks.pacing import ReachedRates
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
@@ -128,10 +130,12 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
     """
     Count the unfinished tasks by state: ready, claimed, later (deferred), waiting or stuck.
 
-    With a filter, a ready task that this caller may not claim is counted as `waiting`.
+    With a filter, a ready task that this caller may not claim is counted as `waiting`. One that
+    waits only for a rate is counted as `later`.
     """
     backlog, now_ms = context.node.tasks, context.node.now().wall_ms
-    eligibility = Eligibility(context, task_filter or ALL_TASKS)
+    eligibility = Eligibility(context, evolve(task_filter or ALL_TASKS, ignores_rates=True))
+    rates = ReachedRates(context)
     free = set(backlog.ready(now_ms))
     counts = BacklogCounts(ready=0, claimed=0, later=0, waiting=0, stuck=0)
     for task_id in filter(eligibility.selects, backlog.open()):
@@ -141,7 +145,10 @@ def count(context: Context, task_filter: TaskFilter | None = None) -> BacklogCou
         if task_id in free and is_settling(context, task_id):
             column = "claimed"
         elif task_id in free or (is_held and is_lease_expired(context, task_id)):
-            column = "ready" if task_filter is None or eligibility.accepts(task_id) else "waiting"
+            if task_filter is None or eligibility.accepts(task_id):
+                column = "later" if rates.obstacle(task_id) else "ready"
+            else:
+                column = "waiting"
         else:
             column = "claimed" if is_held else column_of(backlog.obstacle(task_id, now_ms))
         counts[column] += 1

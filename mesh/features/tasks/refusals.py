@@ -23,8 +23,10 @@ from mesh.worknode.store import Store
 REREAD_MAX: Final = 16
 #: A record that no search has used for this long is dropped. Idle jobs search every 10 s.
 _UNUSED_MS: Final = 60_000
-#: These end when other tasks change.
-_PASSING: Final = frozenset({WaitReason.TURN, WaitReason.SUBTASKS, WaitReason.OWN_DELIVERY})
+#: These end when other tasks change, or with time.
+_PASSING: Final = frozenset(
+    {WaitReason.TURN, WaitReason.SUBTASKS, WaitReason.OWN_DELIVERY, WaitReason.RATE}
+)
 
 
 @define(eq=False)

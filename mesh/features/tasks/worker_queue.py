@@ -27,6 +27,7 @@ from mesh.core.workers import ClaimState
 from mesh.core.writes import FinishTask
 from mesh.features.agents.claim_views import Caller, WorkView, is_lease_expired, work_view
 from mesh.features.policy.spending import is_hard
+from mesh.features.policy.starts import Starts
 from mesh.features.tasks import takers
 from mesh.features.tasks.claim_outcomes import claim_state, is_called_off, release_count
 from mesh.features.tasks.claims import ClaimOptions, claim_best
@@ -34,7 +35,7 @@ from mesh.features.tasks.early_result import has_result
 from mesh.features.tasks.eligibility import Eligibility, TaskFilter
 from mesh.features.tasks.instructions import corrections_of
 from mesh.features.tasks.metering import note_worker
-from mesh.features.tasks.ready import count
+from mesh.features.tasks.ready import count, offered
 from mesh.features.tasks.run_stops import Jobs, stop_reason
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
@@ -252,7 +253,9 @@ class _Waiter:
         then on at each change event. The polling interval and the request's deadline also end the
         sleep.
         """
-        period_s = _FOLLOWER_POLL_S if self._events is None else _POLL_S
+        period_s = _FOLLOWER_POLL_S
+        if self._events is not None:
+            period_s = min(_POLL_S, Starts.of(self.context.node).next_room_s())
         self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))
         with self._sleep:
             if self._events is None:
@@ -298,6 +301,8 @@ def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
         row = backlog.row(task)
         if row and row.is_task and row.is_open and not is_lease_expired(context, task):
             return False
+    if any(offered(context, evolve(task_filter, ignores_rates=True))):
+        return False
     counts = count(context, task_filter)
     return not (counts["ready"] or counts["claimed"] or counts["later"])
 

@@ -404,6 +404,29 @@ _REMOVE: Final = Operation(
     errors=(MISSING, (5, "it has no budget"), DENIED),
 )
 
+_RATE: Final = Operation(
+    "budget_rate",
+    "mesh.features.policy.rates:rate",
+    (
+        _ITEM,
+        Argument(
+            "rate",
+            required=True,
+            place="RATE",
+            bytes_max=64,
+            help="Starts per period, such as 100/1m; or off.",
+        ),
+    ),
+    effect="write",
+    help="Limit how often a subtree's tasks start, over all machines.",
+    text="Further tasks wait until earlier starts have left the period. No budget changes. Nodes "
+    "that are cut off from each other may each use the whole rate. Example: `mesh budget rate "
+    "/Reviews 100/1m`.",
+    answer="the rates that now apply to the item, a list of `of, rate, starts, period_s, used`",
+    needs="PLAN",
+    errors=(MISSING, DENIED),
+)
+
 RECORD: Final = Operation(
     "usage_record",
     "mesh.features.policy.budgets:record_usage",
@@ -481,7 +504,7 @@ _CORRECT: Final = Operation(
 BUDGETS: Final = Family(
     "policy",
     "Cost and budgets",
-    (_SET, _SHOW, _REMOVE, RECORD, _CORRECT),
+    (_SET, _SHOW, _REMOVE, _RATE, RECORD, _CORRECT),
     groups=(
         ("budget", "Limit what a subtree may spend."),
         ("usage", "Record the model tokens and money that tasks use."),

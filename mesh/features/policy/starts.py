@@ -1,0 +1,191 @@
+"""
+Rates, and the starts that count against them.
+
+A rate limits the runs that start in a subtree within a rolling period. Like spending, starts are
+derived from the claims in the replica, so every node counts them for itself. They are read from the
+index when a rate is first needed, and then follow the index's changes. A start dates from its
+claim, however long the run goes on reporting usage.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left, bisect_right, insort
+from collections import defaultdict
+from contextlib import suppress
+from operator import itemgetter
+from typing import Final, NamedTuple
+
+from capability.ids import WorknodeId
+from capability.ops import NS_PLAN
+from crdt.cells import REGISTER, RegisterCell
+from crdt.classes import define, field
+from crdt.hlc import milliseconds
+from mesh.features.agents.usage import is_counted, runs_of
+from mesh.features.index.items import Item
+from mesh.features.index.service import Index, index_of
+from mesh.features.index.tables import Previous
+from mesh.features.policy.gates import review_gates
+from mesh.node.node import Node
+from mesh.operations.context import Context
+from mesh.operations.token_scope import is_within
+from mesh.storage.index_file import IndexReset
+from mesh.worknode.gates import checked_task
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.store import Store
+from mesh.worknode.task_state import LOST
+from mesh.worknode.text import to_json
+
+#: The register is in the plan namespace, so a member who may only work cannot raise a rate.
+RATE: Final = (NS_PLAN, "_rate")
+#: Counts without any recent start that are kept, so that they need not be read again. A guess.
+_EMPTY_WINDOWS_MAX: Final = 64
+_RECENT: Final = """
+    SELECT id, coalesce(scope, parent), at_ms FROM spent CROSS JOIN item ON item.key = spent.item
+    WHERE at_ms > ?
+"""
+
+
+class Rate(NamedTuple):
+    """At most *starts* runs may start in *subtree* within any *period_s* seconds."""
+
+    subtree: WorknodeId
+    starts: int
+    period_s: int
+
+
+def rate_of(store: Store, subtree: WorknodeId) -> Rate | None:
+    """Return the rate that is set on *subtree* itself, ignoring malformed values."""
+    cell = store.cell(subtree, (*RATE, REGISTER))
+    match to_json(cell.value) if isinstance(cell, RegisterCell) else None:
+        case {"starts": int(starts), "period_s": int(period_s)} if starts > 0 and period_s > 0:
+            return Rate(subtree, starts, period_s)
+    return None
+
+
+def rates_on(store: Store, item: WorknodeId) -> list[Rate]:
+    """Return the rates of an item and its ancestors, nearest first."""
+    subtrees = (item, *ancestors_of(store, item))
+    return [rate for subtree in subtrees if (rate := rate_of(store, subtree))]
+
+
+@define(eq=False)
+class _Window:
+    """The starts within the period of one rate, by their wall time in ms."""
+
+    rate: Rate
+    #: The generation of the index, and the position in its queue up to which it has been read.
+    generation: int
+    seq: int
+    in_order: list[tuple[int, WorknodeId]] = field(factory=list)
+    by_task: defaultdict[WorknodeId, list[int]] = field(factory=lambda: defaultdict(list))
+
+    def contains(self, store: Store, task: WorknodeId, scope: WorknodeId | None) -> bool:
+        subtree = self.rate.subtree
+        return task == subtree or (scope is not None and is_within(store, scope, subtree))
+
+    def add(self, task: WorknodeId, at_ms: int) -> None:
+        insort(self.in_order, (at_ms, task))
+        self.by_task[task].append(at_ms)
+
+    def replace(self, task: WorknodeId, starts_ms: list[int]) -> None:
+        if starts_ms == self.by_task.get(task):
+            return
+        for at_ms in self.by_task.pop(task, ()):
+            del self.in_order[bisect_left(self.in_order, (at_ms, task))]
+        for at_ms in starts_ms:
+            self.add(task, at_ms)
+
+    def expire(self, now_ms: int) -> None:
+        end = bisect_right(self.in_order, now_ms - 1_000 * self.rate.period_s, key=itemgetter(0))
+        for at_ms, task in self.in_order[:end]:
+            self.by_task[task].remove(at_ms)
+            if not self.by_task[task]:
+                del self.by_task[task]
+        del self.in_order[:end]
+
+    @property
+    def room_at_ms(self) -> int:
+        """When the next run may start; 0 if it need not wait."""
+        if len(self.in_order) < self.rate.starts:
+            return 0
+        return self.in_order[-self.rate.starts][0] + 1_000 * self.rate.period_s
+
+
+@define(eq=False)
+class Starts:
+    """One node's count of recent starts. Its memory is O(starts within the periods of rates)."""
+
+    node: Node
+    _windows: dict[WorknodeId, _Window] = field(factory=dict)
+
+    @classmethod
+    def of(cls, node: Node) -> Starts:
+        return node.services.get(cls, lambda: cls(node))
+
+    def count(self, rate: Rate) -> int:
+        """Count the starts within the period of *rate*."""
+        # First a damaged file is replaced, and then an unwritable one.
+        for _ in range(2):
+            with suppress(IndexReset):
+                return self._count(rate)
+        return self._count(rate)
+
+    def next_room_s(self) -> float:
+        """Return the time until a rate that was found reached has room again; infinite if none."""
+        now_ms = self.node.now().wall_ms
+        waits_ms = (window.room_at_ms - now_ms for window in self._windows.values())
+        # The clock is truncated to milliseconds.
+        return (min((ms for ms in waits_ms if ms > 0), default=math.inf) + 1) / 1_000
+
+    def _count(self, rate: Rate) -> int:
+        index, store = index_of(self.node), self.node.replica.store
+        index.open_now()
+
+        def is_needed(item: WorknodeId) -> bool:
+            return is_within(store, item, rate.subtree) or index.is_indexed(item)
+
+        window = self._windows.get(rate.subtree)
+        if window is not None and (window.rate, window.generation) == (rate, index.generation):
+            window.seq = index.refresh_now(is_needed, window.seq)
+        else:
+            window = self._read(index, rate, index.refresh_now(is_needed, None))
+        window.expire(self.node.now().wall_ms)
+        return len(window.in_order)
+
+    def _read(self, index: Index, rate: Rate, seq: int) -> _Window:
+        window, now_ms = _Window(rate, index.generation, seq), self.node.now().wall_ms
+        # The index dates a run from its last report. That errs on the safe side, for one period,
+        # and saves reading every finished task from disk.
+        for task, scope, at_ms in index.rows(_RECENT, max(-1, now_ms - 1_000 * rate.period_s)):
+            if window.contains(self.node.replica.store, task, scope):
+                window.add(task, at_ms)
+        if self._observe not in index.observers:
+            index.observers.append(self._observe)
+        # Over the years, most rates are those of finished batches.
+        for other in self._windows.values():
+            other.expire(now_ms)
+        in_use = {subtree: other for subtree, other in self._windows.items() if other.in_order}
+        if len(self._windows) - len(in_use) > _EMPTY_WINDOWS_MAX:
+            self._windows = in_use
+        self._windows[rate.subtree] = window
+        return window
+
+    def _observe(self, task: WorknodeId, item: Item, _: Previous | None) -> None:
+        store = self.node.replica.store
+        for window in self._windows.values() if item.runs else ():
+            if window.contains(store, task, item.scope):
+                window.replace(task, _starts_ms(self.node, task))
+                window.expire(self.node.now().wall_ms)
+
+
+def _starts_ms(node: Node, task: WorknodeId) -> list[int]:
+    """Return when the runs of *task* began. A review counts even before it has reported usage."""
+    replica = node.replica
+    checked, outcomes = checked_task(replica.store, task), replica.store.task_state(task).outcomes
+    is_review = checked is not None and review_gates(Context(node, is_running=True), checked)
+    return [
+        milliseconds(run.claim.hlc)
+        for run in runs_of(replica, task)
+        if is_counted(replica, task, run) or (is_review and outcomes[run.claim.at] != LOST)
+    ]
