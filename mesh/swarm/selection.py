@@ -15,8 +15,6 @@ from itertools import chain, islice
 from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
-from crdt.cells import dot_entry
-from crdt.hlc import milliseconds
 from mesh.core.inputs import Now
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.shares import weight
@@ -68,12 +66,10 @@ def choose(
 
 def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
     """Return the live peers that may be claiming tasks now, with their numbers of idle agents."""
-    alive = beats.alive(now)
-    active = _recent_claimants(beats, backlog, now.wall_ms - _ACTIVE_MS) if alive else ()
     idle_by_node = {}
-    for key in alive:
-        beat = beats.last_beat(key)
-        if beat is not None and (beat.idle or key in active):
+    for key in beats.alive(now):
+        beat, claimed_ms = beats.last_beat(key), backlog.claims.claimed_ms.get(key, -math.inf)
+        if beat is not None and (beat.idle or now.wall_ms - claimed_ms < _ACTIVE_MS):
             idle_by_node[key] = beat.idle
     return idle_by_node
 
@@ -116,10 +112,3 @@ def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:
     """
     gone = beats.not_heard_for(AWAY_BEATS * beats.beat_ms, now)
     return (gone | (backlog.holders() - beats.heard.keys())) - {beats.signer.public}
-
-
-def _recent_claimants(beats: Beats, backlog: Backlog, since_ms: int) -> list[NodeKey]:
-    """Return the author of each recent task claim that another node made after *since_ms*."""
-    recent = (claim for claim in backlog.claims.recent_claims if milliseconds(claim.hlc) > since_ms)
-    authors = (backlog.store.order(dot_entry(claim.at))[0] for claim in recent)
-    return [author for author in authors if author != beats.signer.public]

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 from bisect import bisect_left, insort
-from collections import Counter, defaultdict, deque
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from heapq import heappop, heappush, merge
 from itertools import islice
@@ -54,9 +54,6 @@ _RISES_PER_ROW_MAX: Final = 16
 #: there are few enough. Both are guesses.
 _MISSES_MAX: Final = 64
 _SORTED_MAX: Final = 1_024
-#: Recent claims that are kept in order of arrival. They reveal that other nodes are selecting
-#: tasks; 64 exceeds one second of claims.
-RECENT_CLAIMS_MAX: Final = 64
 
 _PARKED: Final = {
     Stage.REVIEW: (WaitReason.DELIVERED, "is in review"),
@@ -77,8 +74,8 @@ class ClaimIndex:
     """An index of the currently claimed tasks, by the node that claimed them."""
 
     order: EntryOrder
-    #: The most recent claims, in order of arrival.
-    recent_claims: deque[Step] = field(factory=lambda: deque(maxlen=RECENT_CLAIMS_MAX), repr=False)
+    #: The wall time of each node's latest claim, which reveals that it is selecting tasks.
+    claimed_ms: dict[NodeKey, int] = field(factory=dict, repr=False)
     _held: defaultdict[NodeKey, dict[WorknodeId, Step]] = field(
         factory=lambda: defaultdict(dict), repr=False
     )
@@ -97,7 +94,7 @@ class ClaimIndex:
             author = self._author(after)
             self._held[author][task] = after
             self._sessions.pop(author, None)
-            self.recent_claims.append(after)
+            self.claimed_ms[author] = max(self.claimed_ms.get(author, 0), milliseconds(after.hlc))
 
     def _author(self, claim: Step) -> NodeKey:
         return self.order(dot_entry(claim.at))[0]

@@ -154,4 +154,12 @@ def test_a_takeover_changes_who_holds_a_task() -> None:
     assert holders.authors() == {BEN}
     assert list(holders.tasks((ANNA,))) == []
     assert list(holders.tasks(None)) == [b"a"]
-    assert list(holders.recent_claims) == [first_claim, second_claim]
+    assert holders.claimed_ms == {ANNA: 2, BEN: 3}
+
+
+def test_many_claims_of_one_node_do_not_hide_those_of_another() -> None:
+    holders = ClaimIndex(order)
+    holders.change(b"a", None, claim(3, b"two"))
+    for number in range(4, 1_000, 2):
+        holders.change(b"%d" % number, None, claim(number, b"one"))
+    assert holders.claimed_ms == {BEN: 3, ANNA: 998}
