@@ -28,6 +28,7 @@ from mesh.features.tasks.breakdown import is_settling, proposing_goal
 from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.hard_budgets import whole_limits
 from mesh.features.tasks.instructions import conflicting_fields
+from mesh.features.tasks.pacing import ReachedRates
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.features.tasks.takers import Takers
@@ -88,6 +89,7 @@ KINDS: Final = {
         "see why with `mesh logs {task}`, then cancel it, or go on: mesh resume {task}",
     ),
     "after_reviews": ("little of the budget is left, so reviews go first", "mesh budget show"),
+    "rate": ("waiting for a rate", "wait, or raise it: mesh budget rate ITEM RATE"),
     "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
     "paused": ("paused", "resume what is paused: mesh why {task}"),
 }
@@ -133,6 +135,7 @@ class Waits:
     def __init__(self, context: Context) -> None:
         self._context, self._replica = context, context.node.replica
         self._takers, self._file_away = Takers(context), cache(partial(file_away, context))
+        self._rates = ReachedRates(context)
         self._stalled_before = iso(context.node.now().wall_ms - STALLED_MS)
 
     def of(self, task: WorknodeId) -> Found | None:
@@ -149,7 +152,8 @@ class Waits:
         if stage is Stage.READY:
             over = over_budget(self._context, task)
             spent = self._over_budget(task, over.on[0]) if over else None
-            return spent or next(iter(self.workers), None) or self._untaken(task)
+            lasting = spent or next(iter(self.workers), None) or self._untaken(task)
+            return lasting or self._paced(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -178,6 +182,12 @@ class Waits:
         if whole_limits(self._context.node, task):
             return self._own("whole_budget", task, KINDS["whole_budget"][0])
         return self._own("after_reviews", task, KINDS["after_reviews"][0], needs_person=False)
+
+    def _paced(self, task: WorknodeId) -> Found | None:
+        if (obstacle := self._rates.obstacle(task)) is None:
+            return None
+        why = describe_obstacle(self._replica, obstacle)
+        return self._own("rate", task, why, needs_person=False)
 
     def _spent(self, subtree: WorknodeId) -> Found:
         # The budget of a finished goal is not listed, but still covers its follow-ups.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from mesh.features.agents.attempts import Attempt, attempts_of
@@ -11,6 +11,7 @@ from mesh.features.agents.questions import Question, is_question_alert, question
 from mesh.features.agents.usage import Usage, counted_runs, total_usage
 from mesh.features.memory.alerts import open_escalations
 from mesh.features.policy.budgets import BudgetView, budgets_on
+from mesh.features.policy.rates import RateView, rate_views
 from mesh.operations.context import Context
 from mesh.worknode.names import WorknodeRef, reference
 
@@ -27,6 +28,8 @@ class Costs(TypedDict):
 
     usage: Usage | None
     budgets: list[BudgetView]
+    #: Present if any applies.
+    rates: NotRequired[list[RateView]]
 
 
 class TaskHistory(TypedDict):
@@ -41,14 +44,17 @@ class TaskHistory(TypedDict):
 def costs_of(context: Context, worknode_id: WorknodeId) -> Costs:
     """Return the tokens and money that agents spent at and below an item, and its budgets."""
     replica = context.node.replica
+    costs: Costs = {"usage": None, "budgets": budgets_on(context, worknode_id)}
+    if rates := rate_views(context, worknode_id):
+        costs["rates"] = rates
     subtree = [worknode_id]
     for member in subtree:
         children = replica.store.tree.family(member)
         if len(subtree) + len(children) > SUMMED_WORKNODES_MAX:
-            return {"usage": None, "budgets": budgets_on(context, worknode_id)}
+            return costs
         subtree.extend(children)
     usage = total_usage(run for member in subtree for run in counted_runs(replica, member))
-    return {"usage": usage, "budgets": budgets_on(context, worknode_id)}
+    return {**costs, "usage": usage}
 
 
 async def history_of(context: Context, task_id: WorknodeId) -> TaskHistory:

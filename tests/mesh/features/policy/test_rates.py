@@ -53,7 +53,9 @@ async def claim_together(host, jobs):
 
 
 @pytest.mark.parametrize("names", ["a", "abc"])
-async def test_a_rate_holds_over_all_machines_and_keeps_their_workers_running(mesh, autojump_clock, names):
+async def test_a_rate_holds_over_all_machines_and_keeps_their_workers_running(
+    mesh, autojump_clock, names
+):
     async with mesh(names, tasks=30) as it:
         await set_rate(it, "7/5s")
         starts_s = await drain(it.network.hosts.values(), jobs=8)
@@ -80,6 +82,10 @@ async def test_a_reached_rate_is_explained_and_holds_up_nothing_else(mesh, autoj
         assert refused.value.code == "backpressure"
         explained = await it.a.do("ready", explain=True)
         assert {task["title"]: task["reason"] for task in explained}["t1"] == "rate"
+        [why] = await it.a.do("why", node="/Shop/t1")
+        assert (why["wait"]["code"], why["wait"]["needs_person"]) == ("rate", False)
+        [shown] = (await it.a.do("show", node="/Shop/t1"))["rates"]
+        assert (shown["rate"], shown["used"]) == ("1/1h", 1)
         assert (await it.a.do("backlog"))["later"] == 1
         assert (await Job(it.a).do("done", node="/Shop/t0", claim_next=True))["next"] is None
         with pytest.raises(NodeError) as refused:
