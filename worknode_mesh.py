@@ -19,18 +19,84 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
     from typing import NoReturn
 
-    from mesh.api.embedded import open_node
-    from mesh.api.own_node import join
+    from mesh.api.embedded import Node, open_node
+    from mesh.api.own_node import init, join
+    from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
-    from mesh.api.sdk.work import Snooze
+    from mesh.api.sdk.documents import Event, Worknode
+    from mesh.api.sdk.errors import Stopped, TaskFailed
+    from mesh.api.sdk.mapping import Outcome
+    from mesh.api.sdk.session import Session
+    from mesh.api.sdk.work import BlockingTask, Fail, Snooze, Task
+    from mesh.core.errors import (
+        BackPressure,
+        Conflict,
+        Denied,
+        MeshError,
+        NotFound,
+        Precondition,
+        Unavailable,
+        Unknown,
+        UsageError,
+    )
 
-__all__ = ["FOLDER", "Snooze", "connect", "join", "main", "offer", "open_node"]
+__all__ = [
+    "FOLDER",
+    "BackPressure",
+    "Blocking",
+    "BlockingTask",
+    "Conflict",
+    "Denied",
+    "Event",
+    "Fail",
+    "MeshError",
+    "Node",
+    "NotFound",
+    "Outcome",
+    "Precondition",
+    "Session",
+    "Snooze",
+    "Stopped",
+    "Task",
+    "TaskFailed",
+    "Unavailable",
+    "Unknown",
+    "UsageError",
+    "Worknode",
+    "connect",
+    "init",
+    "join",
+    "main",
+    "offer",
+    "open_node",
+]
 
 _SDK = {
-    "Snooze": "sdk.work",
-    "connect": "sdk.connection",
-    "join": "own_node",
-    "open_node": "embedded",
+    "BackPressure": "core.errors",
+    "Blocking": "api.sdk.blocking",
+    "BlockingTask": "api.sdk.work",
+    "Conflict": "core.errors",
+    "Denied": "core.errors",
+    "Event": "api.sdk.documents",
+    "Fail": "api.sdk.work",
+    "MeshError": "core.errors",
+    "Node": "api.embedded",
+    "NotFound": "core.errors",
+    "Outcome": "api.sdk.mapping",
+    "Precondition": "core.errors",
+    "Session": "api.sdk.session",
+    "Snooze": "api.sdk.work",
+    "Stopped": "api.sdk.errors",
+    "Task": "api.sdk.work",
+    "TaskFailed": "api.sdk.errors",
+    "Unavailable": "core.errors",
+    "Unknown": "core.errors",
+    "UsageError": "core.errors",
+    "Worknode": "api.sdk.documents",
+    "connect": "api.sdk.connection",
+    "init": "api.own_node",
+    "join": "api.own_node",
+    "open_node": "api.embedded",
 }
 
 _HERE = os.path.dirname(os.path.abspath(__file__))  # noqa: PTH100, PTH120 - see above
@@ -65,7 +131,7 @@ def __getattr__(name: str) -> object:
     from importlib import import_module  # noqa: PLC0415 - see above
 
     _extend_mesh()
-    return getattr(import_module(f"mesh.api.{_SDK[name]}"), name)
+    return getattr(import_module(f"mesh.{_SDK[name]}"), name)
 
 
 def _extend_mesh() -> None:

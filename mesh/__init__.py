@@ -12,16 +12,75 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from mesh.api.embedded import Node, open_node
     from mesh.api.own_node import init, join
+    from mesh.api.sdk.blocking import Blocking
     from mesh.api.sdk.connection import connect
+    from mesh.api.sdk.documents import Event, Worknode
+    from mesh.api.sdk.errors import Stopped, TaskFailed
+    from mesh.api.sdk.mapping import Outcome
     from mesh.api.sdk.session import Session
-    from mesh.api.sdk.work import Snooze
+    from mesh.api.sdk.work import BlockingTask, Fail, Snooze, Task
+    from mesh.core.errors import (
+        BackPressure,
+        Conflict,
+        Denied,
+        MeshError,
+        NotFound,
+        Precondition,
+        Unavailable,
+        Unknown,
+        UsageError,
+    )
 
-__all__ = ["Node", "Session", "Snooze", "connect", "init", "join", "open_node"]
+__all__ = [
+    "BackPressure",
+    "Blocking",
+    "BlockingTask",
+    "Conflict",
+    "Denied",
+    "Event",
+    "Fail",
+    "MeshError",
+    "Node",
+    "NotFound",
+    "Outcome",
+    "Precondition",
+    "Session",
+    "Snooze",
+    "Stopped",
+    "Task",
+    "TaskFailed",
+    "Unavailable",
+    "Unknown",
+    "UsageError",
+    "Worknode",
+    "connect",
+    "init",
+    "join",
+    "open_node",
+]
 
 _MODULES: Final = {
+    "BackPressure": "mesh.core.errors",
+    "Blocking": "mesh.api.sdk.blocking",
+    "BlockingTask": "mesh.api.sdk.work",
+    "Conflict": "mesh.core.errors",
+    "Denied": "mesh.core.errors",
+    "Event": "mesh.api.sdk.documents",
+    "Fail": "mesh.api.sdk.work",
+    "MeshError": "mesh.core.errors",
     "Node": "mesh.api.embedded",
+    "NotFound": "mesh.core.errors",
+    "Outcome": "mesh.api.sdk.mapping",
+    "Precondition": "mesh.core.errors",
     "Session": "mesh.api.sdk.session",
     "Snooze": "mesh.api.sdk.work",
+    "Stopped": "mesh.api.sdk.errors",
+    "Task": "mesh.api.sdk.work",
+    "TaskFailed": "mesh.api.sdk.errors",
+    "Unavailable": "mesh.core.errors",
+    "Unknown": "mesh.core.errors",
+    "UsageError": "mesh.core.errors",
+    "Worknode": "mesh.api.sdk.documents",
     "connect": "mesh.api.sdk.connection",
     "init": "mesh.api.own_node",
     "join": "mesh.api.own_node",

@@ -18,7 +18,8 @@ from crdt.classes import frozen
 from mesh.api.background import run_with_restart, services
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.api.sdk.session import Caller, Session, SessionState
+from mesh.api.sdk.session import Caller, Session
+from mesh.api.sdk.state import SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
@@ -58,7 +59,7 @@ class Node(plain.Node, Session):
     def __init__(self, parts: Parts, group: TaskGroup) -> None:
         plain.Node.__init__(self, parts)
         self.caller = Caller.of("")
-        self.state = SessionState(self, group)
+        self.state = SessionState(self, group, self.home.path)
         self._has_reaped = False
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable
+import os
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from mesh.api.sdk.blocking_verbs import BlockingAliases
 from mesh.api.sdk.documents import Event, Named, name_of
-from mesh.api.sdk.work import ClaimedTask
+from mesh.api.sdk.helpers import require_process
+from mesh.api.sdk.mapping import Batch, Outcome
+from mesh.api.sdk.serving import TERMINATION
+from mesh.api.sdk.work import BlockingTask, Origin
 
 if TYPE_CHECKING:
     from anyio.from_thread import BlockingPortal
@@ -28,7 +31,7 @@ class Blocking(BlockingAliases):
 
     def __init__(self, session: Session, portal: BlockingPortal) -> None:
         self.session = session
-        self._portal = portal
+        self._portal, self._pid = portal, os.getpid()
 
     def call(self, function: Callable[..., Coroutine[Any, Any, _T]], *args: Any, **more: Any) -> _T:
         """
@@ -36,6 +39,7 @@ class Blocking(BlockingAliases):
 
         An interrupt, such as Ctrl-C, cancels it.
         """
+        require_process(self._pid)
         future: Future[_T] = self._portal.start_task_soon(partial(function, *args, **more))
         try:
             return future.result()
@@ -49,7 +53,8 @@ class Blocking(BlockingAliases):
     def claim(self, node: Named) -> BlockingTask:
         """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
         self.session.state.has_claimed = True
-        return BlockingTask(self.ask("claim", node=name_of(node)), self)
+        task = BlockingTask(self.ask("claim", node=name_of(node)), self.session, self.call)
+        return self.call(task.prepare, Origin.CLAIM)
 
     def work(
         self,
@@ -61,6 +66,47 @@ class Blocking(BlockingAliases):
         """Claim and yield tasks, most urgent first; the synchronous form of `Session.work`."""
         work = self.session.work(under=under, skills=skills, until_empty=until_empty)
         return BlockingWork(self, work)
+
+    def serve(
+        self,
+        handler: Callable[[Any], Any],
+        *,
+        under: Named | None = None,
+        skills: Iterable[str] | None = None,
+        jobs: int = 1,
+        until_empty: bool = False,
+    ) -> None:
+        """Call *handler* for each task; the synchronous form of `Session.serve`."""
+        with TERMINATION.handled():
+            self.call(
+                self.session.serve,
+                handler,
+                under=under,
+                skills=skills,
+                jobs=jobs,
+                until_empty=until_empty,
+            )
+
+    def map(
+        self, inputs: Iterable[Any], *, under: Named | None = None, key: str | None = None
+    ) -> Iterator[Outcome]:
+        """Create a task for each input, and yield each as it ends; see `Session.map`."""
+        return self._outcomes(Batch(self.session, inputs, name_of(under), key), iter(inputs))
+
+    def _outcomes(self, batch: Batch, inputs: Iterator[Any]) -> Iterator[Outcome]:
+        while not batch.is_over:
+            while batch.wants_input:
+                try:
+                    batch.add(next(inputs))
+                except StopIteration:
+                    batch.is_read = True
+            self.call(batch.step)
+            while batch.outcomes:
+                yield batch.outcomes.popleft()
+
+    def result(self, task: Named, timeout_s: float | None = None) -> Any:
+        """Wait until a task is done, and return its whole result; see `Session.result`."""
+        return self.call(self.session.result, task, timeout_s)
 
     def events(
         self,
@@ -77,49 +123,6 @@ class Blocking(BlockingAliases):
         self.call(self.session.wait_synced, timeout_s)
 
 
-class BlockingTask(ClaimedTask):
-    """
-    A claimed task for a plain `with` block, whose end completes or fails the task.
-
-    The block cannot be cancelled from outside. If the claim is lost, `is_lost` is set and
-    `progress` raises Conflict.
-    """
-
-    __slots__ = ("_mesh",)
-
-    def __init__(self, view: dict[str, Any], mesh: Blocking) -> None:
-        super().__init__(view, mesh.session)
-        self._mesh = mesh
-
-    def progress(self, percent: int, note: str | None = None) -> None:
-        """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
-        self._mesh.progress(self, percent, note)
-
-    def report(self, percent: int) -> None:
-        """Report task progress, best effort: calls within a second of the last are dropped."""
-        if self.is_report_due(percent):
-            self._mesh.call(self.send_report, percent)
-
-    def __enter__(self) -> Self:
-        self._mesh.call(self._begin)
-        return self
-
-    async def _begin(self) -> None:
-        self.session.state.begin(self)
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> bool:
-        return self._mesh.call(self._end, error)
-
-    async def _end(self, error: BaseException | None) -> bool:
-        self.session.state.end(self)
-        return await self.settle(error)
-
-
 class BlockingWork:
     """An iterator that claims each task before yielding it."""
 
@@ -131,10 +134,16 @@ class BlockingWork:
         return self
 
     def __next__(self) -> BlockingTask:
-        view = self._mesh.call(self._work.take)
-        if view is None:
+        task = self._mesh.call(self._take)
+        if task is None:
             raise StopIteration
-        return BlockingTask(view, self._mesh)
+        return task
+
+    async def _take(self) -> BlockingTask | None:
+        for claim in await self._work.take(1):
+            task = BlockingTask(claim.view, self._mesh.session, self._mesh.call)
+            return await task.prepare(Origin.WORK, claim.input)
+        return None
 
 
 class BlockingEvents:

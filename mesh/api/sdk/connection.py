@@ -4,25 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+import socket
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Self
 
 import anyio
-from anyio.abc import SocketStream
+import anyio.lowlevel
 from anyio.from_thread import BlockingPortal, start_blocking_portal
 
 from crdt.classes import define
 from mesh.api.sdk.blocking import Blocking
 from mesh.api.sdk.errors import error_of, log_warning
-from mesh.api.sdk.helpers import BackgroundTasks
-from mesh.api.sdk.session import Caller, ConnectedSession, Session, SessionState
+from mesh.api.sdk.helpers import BackgroundTasks, masked
+from mesh.api.sdk.session import Caller, ConnectedSession, Session
+from mesh.api.sdk.state import SessionState
 from mesh.core.errors import Precondition, Unavailable, Unknown, UsageError
-from mesh.observe.prose import masked_arguments
 from mesh.operations.specs import OPERATIONS
 from mesh.storage.home import Home, default_home
 
@@ -52,10 +53,10 @@ class Request:
 
     def __init__(self, path: Path | None, operation: str, arguments: Mapping[str, Any]) -> None:
         self._path = path
-        if "MESH_TASK_ID" in os.environ:
-            arguments = masked_arguments(arguments, log_warning)
-        self._line = json.dumps({"op": operation, "arguments": arguments, "tell": True})
-        self._stream: SocketStream
+        self._line = json.dumps({"op": operation, "arguments": masked(arguments), "tell": True})
+        # Not anyio's stream, which under asyncio logs an InvalidStateError if a read is cancelled
+        # just as its data arrives.
+        self._socket: socket.socket
         self._buffer = b""
 
     async def __aenter__(self) -> Self:
@@ -65,8 +66,14 @@ class Request:
     async def open(self) -> None:
         if self._path is None:
             raise NotListening
+        await anyio.lowlevel.checkpoint()
         try:
-            self._stream = await anyio.connect_unix(self._path)
+            with ExitStack() as stack:
+                self._socket = stack.enter_context(socket.socket(socket.AF_UNIX))
+                self._socket.settimeout(0)
+                # On a Unix socket this succeeds or fails at once.
+                self._socket.connect(os.fspath(self._path))
+                stack.pop_all()
         except OSError as error:
             raise NotListening from error
 
@@ -74,8 +81,13 @@ class Request:
         await self.aclose()
 
     async def aclose(self) -> None:
-        with anyio.CancelScope(shield=True):
-            await anyio.aclose_forcefully(self._stream)
+        if self._socket.fileno() < 0:
+            return
+        anyio.notify_closing(self._socket)
+        # A forked process may have a copy of the socket, and the node must still see the hang-up.
+        with suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        self._socket.close()
 
     async def send(self) -> None:
         """
@@ -83,10 +95,20 @@ class Request:
 
         A node that rejects a request early stops reading, but its error response can still be read.
         """
-        try:
-            await self._stream.send(self._line.encode() + b"\n")
-        except (anyio.BrokenResourceError, anyio.ClosedResourceError):
-            return
+        rest = memoryview(self._line.encode() + b"\n")
+        with suppress(OSError, anyio.ClosedResourceError):
+            while rest:
+                try:
+                    rest = rest[self._socket.send(rest) :]
+                except BlockingIOError:
+                    await anyio.wait_writable(self._socket)
+
+    async def _receive(self) -> bytes:
+        while self._socket.fileno() >= 0:
+            with suppress(BlockingIOError, anyio.ClosedResourceError):
+                await anyio.wait_readable(self._socket)
+                return self._socket.recv(_READ_BYTES)
+        raise Unavailable("cannot read the node's response: this connection is closed")
 
     async def read(self) -> dict[str, Any]:
         """
@@ -97,13 +119,11 @@ class Request:
         parts = [self._buffer]
         while b"\n" not in parts[-1]:
             try:
-                parts.append(await self._stream.receive(_READ_BYTES))
-            except (anyio.EndOfStream, anyio.BrokenResourceError) as error:
+                parts.append(await self._receive())
+            except OSError as error:
                 raise ConnectionLost from error
-            except anyio.ClosedResourceError:
-                raise Unavailable(
-                    "cannot read the node's response: this connection is closed"
-                ) from None
+            if not parts[-1]:
+                raise ConnectionLost
         last, _, self._buffer = parts[-1].partition(b"\n")
         document: dict[str, Any] = json.loads(b"".join([*parts[:-1], last]))
         return document
@@ -114,7 +134,7 @@ class SocketSession(ConnectedSession):
 
     def __init__(self, home: Home, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
-        self.state = SessionState(self, group)
+        self.state = SessionState(self, group, home.path)
         self._home = home
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:

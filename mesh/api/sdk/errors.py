@@ -1,4 +1,4 @@
-"""Conversion of a node's error responses to exception classes."""
+"""The SDK's own errors, and the conversion of a node's error responses to exceptions."""
 
 from __future__ import annotations
 
@@ -43,6 +43,49 @@ _BY_STATUS: Final[Mapping[int, type[MeshError]]] = {
     503: Unavailable,
     504: Unknown,
 }
+
+
+class Stopped(Conflict):
+    """
+    The run of this task is over: it has lost its claim, was stopped, or waits for an answer.
+
+    Let it propagate. It ends the task's block or handler, and the loop goes on.
+    """
+
+
+class TaskFailed(Precondition):
+    """
+    A task has ended without a result.
+
+    Attributes:
+        stage: `failed` or `cancelled`.
+        reason: What its last attempt reported, if anything.
+    """
+
+    stage: str
+    reason: str | None
+
+    @classmethod
+    def of(cls, task: str, stage: str, reason: str | None) -> TaskFailed:
+        short = task[:8]
+        what, command = (
+            ("has failed", "redrive") if stage == "failed" else ("was cancelled", "reopen")
+        )
+        message = f"task {short} {what}" + (f": {reason}" if reason else "")
+        error = cls(message, hint=f"to run it again: mesh {command} {short}")
+        error.stage, error.reason = str(stage), reason
+        return error
+
+
+class Unsupported(Precondition):
+    """A SQLite file or an older node lacks a feature. No task is to blame, so it ends a loop."""
+
+    @classmethod
+    def of(cls, feature: str) -> Unsupported:
+        return cls(
+            f"{feature} needs a node of version 0.6.0 or later",
+            hint="restart an older node: mesh down, mesh up; for a SQLite file: mesh migrate FILE",
+        )
 
 
 def log_warning(text: str) -> None:

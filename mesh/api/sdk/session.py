@@ -3,39 +3,33 @@
 from __future__ import annotations
 
 import os
-import time
 from abc import abstractmethod
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterable, Callable, Iterable
+from contextlib import nullcontext, suppress
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakSet
+from typing import Any, Final
 
 import anyio
 
-from crdt.classes import define, field, frozen
+from crdt.classes import define, frozen
 from mesh.api.sdk.documents import Named, name_of
 from mesh.api.sdk.events import Checkpoint, Events, Stream
+from mesh.api.sdk.mapping import Batch, Map
+from mesh.api.sdk.results import result_of
+from mesh.api.sdk.serving import TERMINATION, Server
+from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.verbs import Aliases
-from mesh.api.sdk.work import RELEASE_S_MAX, ClaimedTask, Task, Work
+from mesh.api.sdk.work import RELEASE_S_MAX, Origin, Task, Work
 from mesh.core import sessions
-from mesh.core.errors import Conflict, MeshError, NotFound, Unavailable
+from mesh.core.errors import MeshError, Unavailable
 from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
 #: Operations that end this session's claim on a task.
 _ENDING_OPERATIONS: Final = frozenset({"ask", "done", "fail", "release"})
-#: Events that may make work available.
-_NODE_EVENTS: Final = ("node.created", "node.updated", "node.moved", "node.archived")
-_TASK_EVENTS: Final = ("task.claimed", "task.released", "task.completed", "task.failed")
-#: The delay before resubscribing to events.
-_RETRY_S: Final = 1.0
-#: How often the claim of a running block is checked.
-CHECK_S: Final = 1.0
+#: Those that can return a task that they have claimed.
+_CLAIMING_OPERATIONS: Final = frozenset({"claim", "ready", "steal", "done"})
 _numbers: Final = count(1)
 
 
@@ -46,15 +40,17 @@ class Caller:
     named: str
     anonymous: str
     process: str
+    #: This process, also for a named agent, whose claims outlast it.
+    owner: str
 
     @classmethod
     def of(cls, session: str) -> Caller:
         """Return the agent identity named *session*, or a new anonymous one if that is empty."""
         info = inspect_process(os.getpid())
         if session or info is None:
-            return cls(session, "", "")
+            return cls(session, "", "", info.process.text() if info else "")
         name = sessions.of_process(f"{info.program}-{next(_numbers)}", info.process)
-        return cls("", name, info.process.text())
+        return cls("", name, info.process.text(), info.process.text())
 
     def arguments(self, operation: str, args: dict[str, Any]) -> dict[str, Any]:
         """Return *args* without None values, and with the agent's identity where it is needed."""
@@ -85,10 +81,15 @@ class Session(Aliases):
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         args = self.caller.arguments(operation, arguments)
-        if operation not in _ENDING_OPERATIONS:
-            return await self.perform(operation, args)
-        with self.state.ending(str(args.get("node"))):
-            return await self.perform(operation, args)
+        is_ending = operation in _ENDING_OPERATIONS
+        with self.state.ending(str(args.get("node"))) if is_ending else nullcontext():
+            result = await self.perform(operation, args)
+        if operation in _CLAIMING_OPERATIONS:
+            for view in result if isinstance(result, list) else [result]:
+                match view:
+                    case {"next": {"id": task}} | {"id": task, "claim": {"won": True}}:
+                        self.state.claimed.add(task)
+        return result
 
     def events(
         self,
@@ -112,7 +113,8 @@ class Session(Aliases):
     async def claim(self, node: Named) -> Task:
         """Claim a task. Raises Conflict if another agent has it, or Precondition if not ready."""
         self.state.has_claimed = True
-        return Task(await self.ask("claim", node=name_of(node)), self)
+        await self.state.queue()
+        return await Task(await self.ask("claim", node=name_of(node)), self).prepare(Origin.CLAIM)
 
     async def claim_best(self, **chosen: Any) -> dict[str, Any] | None:
         """Claim the most urgent available task, if there is one."""
@@ -138,6 +140,63 @@ class Session(Aliases):
             until_empty: Stop when no task is ready, claimed or deferred.
         """
         return Work(self, under=under, skills=skills, until_empty=until_empty)
+
+    async def serve(
+        self,
+        handler: Callable[[Any], Any],
+        *,
+        under: Named | None = None,
+        skills: Iterable[str] | None = None,
+        jobs: int = 1,
+        until_empty: bool = False,
+    ) -> None:
+        """
+        Call *handler* for each task, and complete the task with what it returns.
+
+        It runs until it is cancelled or the session closes. On SIGTERM it gives its tasks back and
+        raises SystemExit, unless the program handles that signal itself.
+
+        Args:
+            handler: An async function gets a `Task`, in this event loop. A plain one gets a
+                `BlockingTask`, in a thread. Its exceptions count as in a task's block.
+            under: As for `work`.
+            skills: As for `work`.
+            jobs: How many tasks run at once.
+            until_empty: As for `work`.
+        """
+        work = self.work(under=under, skills=skills, until_empty=until_empty)
+        with TERMINATION.handled():
+            await Server(self, work, handler, jobs).run()
+
+    def map(
+        self,
+        inputs: Iterable[Any] | AsyncIterable[Any],
+        *,
+        under: Named | None = None,
+        key: str | None = None,
+    ) -> Map:
+        """
+        Create a task for each input, and yield an `Outcome` as each ends.
+
+        Tasks are created as you iterate, and at most 1,000 are open at a time.
+
+        Args:
+            inputs: Values with a JSON form.
+            under: The parent of the tasks.
+            key: A name for the batch. A later call with the same parent and key finds its tasks
+                and yields all their outcomes. It raises Conflict at an input that differs.
+        """
+        return Map(Batch(self, inputs, name_of(under), key), inputs)
+
+    async def result(self, task: Named, timeout_s: float | None = None) -> Any:
+        """
+        Wait until a task is done, and return its whole result.
+
+        Raises:
+            TaskFailed: It has failed for good, or was cancelled.
+            Unavailable: It has not ended within *timeout_s*.
+        """
+        return await result_of(self, str(name_of(task)), timeout_s)
 
     async def wait_synced(self, timeout_s: float = 30.0) -> None:
         """Wait until all connected peers are in sync. Raises Unavailable after the timeout."""
@@ -165,24 +224,28 @@ class Session(Aliases):
 
     async def leave(self) -> None:
         """
-        Close this client and those created with `agent()`, ending their event streams.
+        Close this client and those created with `agent()`, with their streams and `serve` calls.
 
         A client that was opened without a session name also releases the tasks that it has claimed.
         A named one keeps them, so that it can continue after reconnecting.
         """
+        with anyio.move_on_after(2 * RELEASE_S_MAX, shield=True):
+            for server in list(self.state.servers):
+                await server.stop()
         for other in list(self.state.others):
             await other.leave()
         self.state.abandoned += self.state.streams
         await self.state.close_abandoned()
-        await self._release_claims()
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+            await self._release_claims()
+            await self.state.end_work()
 
     async def _release_claims(self) -> None:
         if not self.state.has_claimed or not self.caller.anonymous:
             return
-        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
-            for claim in await self.agents():
-                if claim["session"] == self.caller.anonymous:
-                    await self.release(claim["task"])
+        for claim in await self.agents():
+            if claim["session"] == self.caller.anonymous:
+                await self.release(claim["task"])
 
 
 class Agent(Session):
@@ -191,7 +254,7 @@ class Agent(Session):
     def __init__(self, parent: Session, session: str) -> None:
         self._parent = parent
         self.caller = Caller.of(session)
-        self.state = SessionState(self, parent.state.group)
+        self.state = SessionState(self, parent.state.group, parent.state.place, parent.state.root)
 
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         return await self._parent.perform(operation, arguments)
@@ -225,120 +288,6 @@ class _LazyStream:
         self.session.state.streams.discard(self)
         if self._stream is not None:
             await self._stream.aclose()
-
-
-@define(eq=False)
-class SessionState:
-    """
-    The in-memory state of one SDK client: its running tasks and its event streams.
-
-    Attributes:
-        claim_lock: The lock that is held while choosing a task.
-        running: The claimed tasks whose `with` blocks are active, by id.
-        has_claimed: Whether there may be claims to release.
-        others: The additional agents created from this client.
-        streams: The open event streams.
-        abandoned: Garbage-collected streams, to be closed at the next opportunity.
-    """
-
-    session: Session
-    group: TaskGroup
-    claim_lock: anyio.Lock = field(factory=anyio.Lock)
-    running: dict[str, ClaimedTask] = field(factory=dict)
-    has_claimed: bool = False
-    others: WeakSet[Agent] = field(factory=WeakSet)
-    streams: set[Stream] = field(factory=set)
-    abandoned: list[Stream] = field(factory=list)
-    _changed: anyio.Event = field(factory=anyio.Event)
-    _is_listening: bool = False
-    _seekers: int = 0
-
-    @contextmanager
-    def seeking(self) -> Iterator[None]:
-        """Mark this agent as waiting for a task; its event subscription stays open meanwhile."""
-        self._seekers += 1
-        try:
-            yield
-        finally:
-            self._seekers -= 1
-
-    def listen(self) -> bool:
-        """Subscribe to events that may make a task ready; return whether already subscribed."""
-        was_listening, self._is_listening = self._is_listening, True
-        if not was_listening:
-            self.group.start_soon(self._watch_events)
-        return was_listening
-
-    def next_change(self) -> anyio.Event:
-        """Return an `anyio.Event` that is set by the next change that may make a task ready."""
-        return self._changed
-
-    def begin(self, task: ClaimedTask) -> None:
-        """Start monitoring the claim on *task*, to cancel its `with` block if the claim is lost."""
-        self.running[task.id] = task
-        self.group.start_soon(self._watch_claim, task)
-
-    def end(self, task: ClaimedTask) -> None:
-        self.running.pop(task.id, None)
-
-    @contextmanager
-    def ending(self, node: str) -> Iterator[None]:
-        """
-        Mark the task *node* as ended while this agent finishes, fails or releases it.
-
-        This keeps the claim monitor from reporting a lost claim. If the call fails, the mark is
-        removed.
-        """
-        task = self.running.get(node)
-        if task is not None:
-            task.is_ended = True
-        try:
-            yield
-        except MeshError:
-            if task is not None:
-                task.is_ended = False
-            raise
-
-    async def close_abandoned(self) -> None:
-        """Close the event streams whose iterators were garbage collected or left open."""
-        while self.abandoned:
-            await self.abandoned.pop().aclose()
-
-    async def _watch_events(self) -> None:
-        while True:
-            with suppress(MeshError):
-                async with self.session.events(types=[*_NODE_EVENTS, *_TASK_EVENTS]) as events:
-                    async for _ in events:
-                        self._changed.set()
-                        self._changed = anyio.Event()
-                        if not self._seekers:
-                            self._is_listening = False
-                            return
-            await anyio.sleep(_RETRY_S)
-
-    async def _watch_claim(self, task: ClaimedTask) -> None:
-        """
-        Check the claim on *task* periodically for as long as its `with` block runs.
-
-        Polling is cheaper than following events, which would cost O(size of the mesh).
-        """
-        while True:
-            await anyio.sleep(CHECK_S)
-            if self.running.get(task.id) is not task or task.is_lost:
-                return
-            # A progress report also notices a lost claim.
-            if time.monotonic() >= task.reported_s + CHECK_S:
-                await self._verify_claim(task)
-
-    async def _verify_claim(self, task: ClaimedTask) -> None:
-        """Renew this agent's claim on *task*, and mark the claim as lost if that is refused."""
-        try:
-            await self.session.ask("renew", node=task.id, answer="short")
-        except (Conflict, NotFound):
-            if not task.is_ended and self.running.get(task.id) is task:
-                task.lose()
-        except MeshError:
-            return  # There is no evidence that the claim is lost.
 
 
 class ConnectedSession(Session):

@@ -10,6 +10,9 @@ from pathlib import Path
 from typing import Any, TypeAlias
 
 from mesh.api.sdk.documents import Named, Worknode, as_json, assigned, joined, name_of, pairs
+from mesh.api.sdk.errors import error_of
+from mesh.api.sdk.helpers import masked
+from mesh.api.sdk.values import json_text
 
 # `list` is a method below.
 Worknodes: TypeAlias = list[Worknode]
@@ -42,25 +45,32 @@ class Verbs:
         set: Fields | None = None,  # noqa: A002 - called so everywhere
         after: Iterable[Named] = (),
         key: str | None = None,
+        input: Any = None,  # noqa: A002 - as `task.input`
     ) -> Worknode:
         """
         Create a task or other item; *kind* is its type, and *after* lists its dependencies.
 
         *key* makes the call idempotent: if the parent has a child with that key, it is returned
-        unchanged.
+        unchanged. *input* is a value for the task's worker, which reads it as `task.input`.
         """
-        result = await self.ask(
-            "create",
-            title=title,
-            kind=kind,
-            under=name_of(under),
-            priority=None if priority is None else str(priority),
-            due=as_json(due),
-            set=pairs(set),
-            after=[name_of(other) for other in after],
-            key=key,
-        )
-        return Worknode(result)
+        arguments = {
+            "title": title,
+            "kind": kind,
+            "under": name_of(under),
+            "priority": None if priority is None else str(priority),
+            "due": as_json(due),
+            "set": pairs(set),
+            "after": [name_of(other) for other in after],
+            "key": key,
+        }
+        if input is None:
+            return Worknode(await self.ask("create", **arguments))
+        # An input may be too long for a call of `create`.
+        more = masked({**arguments, "input": json_text(input, "the input")})
+        result = await self.ask("values_create", tasks=[[more.pop("title"), more]])
+        if result["refusal"]:
+            raise error_of(result["refusal"])
+        return Worknode(result["created"][0])
 
     async def show(self, node: Named) -> Worknode:
         """Return an item; for a task, this includes its claim and dependencies."""

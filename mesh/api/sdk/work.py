@@ -9,32 +9,40 @@ from __future__ import annotations
 import json
 import logging
 import math
-import random
+import os
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
+from decimal import Decimal
+from enum import Enum, auto
+from functools import partial
+from numbers import Integral, Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 import anyio
 
 from mesh.api.sdk.documents import Named, Worknode, joined, name_of
-from mesh.core.errors import Conflict, MeshError, Precondition, Unknown, UsageError
+from mesh.api.sdk.errors import Stopped, Unsupported
+from mesh.api.sdk.helpers import masked, repeated, require_process
+from mesh.api.sdk.values import result_arguments
+from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
+from mesh.core.workers import ClaimState
+from mesh.operations.arguments import check
+from mesh.operations.specs.programs import SPENT
 
 if TYPE_CHECKING:
+    from mesh.api.sdk.queues import Claim
     from mesh.api.sdk.session import Session
 
-#: The polling interval without events, which notices due retries and expired leases.
-POLL_S: Final = 5.0
-#: The first wait is shorter, because a change may have come just before the subscription.
-_FIRST_POLL_S: Final = 0.5
-#: Random delay before claiming, so that programs that see another's claim can skip theirs.
-_JITTER_S: Final = 0.1
 #: How long a program that is being stopped may take to release its task.
 RELEASE_S_MAX: Final = 5.0
 #: The least time between two best-effort progress reports; nodes gossip them no more often.
 REPORT_S: Final = 1.0
 _REASON_CHARACTERS_MAX: Final = 1_000
+_STOPPED_HINT: Final = "let this exception end the task's block or handler"
+_Error = TypeVar("_Error", bound=BaseException)
+_T = TypeVar("_T")
 _log: Final = logging.getLogger("mesh")
 
 
@@ -51,20 +59,83 @@ class Snooze(Exception):
         self.note = note
 
 
+class Fail(Exception):
+    """
+    Raise this in a task's block or handler to fail the task with *reason*.
+
+    Unlike any other exception, it fails the task for good, unless you pass *retry*.
+    """
+
+    def __init__(self, reason: str, *, retry: bool = False) -> None:
+        super().__init__(reason)
+        self.reason = str(reason)
+        self.retry = retry
+
+
+class Origin(Enum):
+    """The call that has claimed a task."""
+
+    CLAIM = auto()
+    WORK = auto()
+    SERVE = auto()
+
+
 class ClaimedTask(Worknode):
     """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
-    __slots__ = ("is_ended", "is_lost", "reported_s", "result", "session")
+    __slots__ = (
+        "_has_values", "_input", "_is_settled", "_origin", "_scope", "_spent", "_stop", "is_ended",
+        "is_interrupted", "is_lost", "reported_s", "result", "session",
+    )  # fmt: skip
 
     def __init__(self, found: dict[str, Any], session: Session) -> None:
         super().__init__(found)
         self.session = session
-        #: A string, or any JSON-serializable value.
+        #: A string, or any value with a JSON form.
         self.result: Any = None
         #: Whether the block has already reported the outcome itself.
         self.is_ended = False
+        #: Whether the work is to end, since the claim is lost or the run was stopped.
         self.is_lost = False
+        #: Whether the block was cancelled or has met `Stopped`, so that its result is incomplete.
+        self.is_interrupted = False
         self.reported_s = -math.inf
+        self._origin = Origin.CLAIM
+        self._input: Any = None
+        self._has_values, self._is_settled = True, False
+        self._scope: anyio.CancelScope | None = None
+        #: Why the brake or a hard budget has stopped the run.
+        self._stop: str | None = None
+        #: The totals by model, apart for the calls with and without a cost.
+        self._spent: dict[tuple[str, bool], dict[str, float]] = {}
+
+    async def prepare(self, origin: Origin, text: str | None = None) -> Self:
+        """Load the task's input, unless *text* has it."""
+        self._origin, self._has_values = origin, await self.session.state.has_values()
+        if text is None and self.get("has_input"):
+            try:
+                text = await repeated(self.session, "values_input", node=self.id)
+            except anyio.get_cancelled_exc_class():
+                await self._give_back("release")
+                raise
+        try:
+            self._input = None if text is None else json.loads(text)
+        except (ValueError, RecursionError) as error:
+            self._input = Fail(f"its input is incomplete or damaged: {error}", retry=True)
+        return self
+
+    @property
+    def input(self) -> Any:
+        """The value with which the task was created; None without one."""
+        if not self._has_values:
+            raise Unsupported.of("task.input")
+        if isinstance(self._input, Fail):
+            raise self._input
+        return self._input
+
+    @property
+    def is_from_loop(self) -> bool:
+        return self._origin is not Origin.CLAIM
 
     @property
     def attempt(self) -> int:
@@ -103,9 +174,78 @@ class ClaimedTask(Worknode):
         except MeshError as error:
             _log.debug("progress of task %s was not reported: %s", self.short, error)
 
+    async def _report(self, percent: int) -> None:
+        if self.is_report_due(percent):
+            await self.send_report(percent)
+
+    async def _progress(self, percent: int, note: str | None) -> None:
+        if not self.is_from_loop:
+            await self.session.progress(self, percent, note)
+            return
+        self._raise_if_stopped()
+        try:
+            await self.session.progress(self, percent, note)
+        except Conflict:
+            if self.is_ended:
+                raise
+            self.lose()
+        self._raise_if_stopped()
+
+    async def _spend(self, model: str | None, **amounts: Any) -> None:
+        given = {name: _number(value) for name, value in amounts.items() if value is not None}
+        check(SPENT, given)
+        if not given:
+            raise UsageError("task.spend was given no amount", hint="pass `cost`, or tokens")
+        totals = self._spent.setdefault((str(model or ""), "cost" in given), {})
+        totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
+        spent = [[name, dict(part)] for (name, _), part in self._spent.items()]
+        await _even_if_cancelled(partial((await self.session.state.queue()).spend, self, spent))
+        self._raise_if_stopped()
+
+    async def _ask(self, text: str) -> str:
+        self._raise_if_stopped()
+        if self.session.state.place is None:
+            raise Unsupported.of("task.ask")
+        asked = str(masked({"text": text})["text"]).strip()
+        for question in reversed((await self.session.show(self)).get("questions", ())):
+            if question["text"] == asked and question["answer"]:
+                return str(question["answer"]["text"])
+        self._raise_if_stopped()
+        await repeated(self.session, "ask", node=self.id, text=text)
+        self.is_ended = self.is_interrupted = True
+        raise Stopped(f"task {self.short} waits for an answer", hint=_STOPPED_HINT)
+
+    # -- stops ----------------------------------------------------------------------------------
+
+    def note_state(self, state: ClaimState, stop: str | None = None) -> None:
+        """Take the node's news of the claim."""
+        if (stop or state is not ClaimState.HELD) and not (self.is_ended or self._is_settled):
+            self._stop = self._stop or stop
+            self.lose()
+
     def lose(self) -> None:
-        """Record that this agent no longer has the claim on the task."""
+        """Record that the work is to end, and cancel it if it is asynchronous."""
         self.is_lost = True
+        if self._scope is not None:
+            self._scope.cancel()
+
+    def _raise_if_stopped(self) -> None:
+        if self.is_lost or self.is_interrupted:
+            self.is_interrupted = True
+            why = self._stop or "its claim has ended"
+            raise Stopped(f"task {self.short} was stopped: {why}", hint=_STOPPED_HINT)
+
+    @contextmanager
+    def interruptible(self) -> Iterator[None]:
+        """Have `lose` cancel the block."""
+        with anyio.CancelScope() as self._scope:
+            yield
+        # The block may have swallowed its cancellation.
+        self.is_interrupted |= self._scope.cancelled_caught or (
+            self._scope.cancel_called and self._origin is Origin.SERVE
+        )
+
+    # -- the outcome ----------------------------------------------------------------------------
 
     async def settle(self, error: BaseException | None) -> bool:
         """
@@ -114,91 +254,188 @@ class ClaimedTask(Worknode):
         Without an error the task is completed. An exception fails or defers it, and a cancellation
         releases the claim.
         """
+        self._is_settled = True
+        self.session.state.end(self)
+        try:
+            return await self._settle(error)
+        finally:
+            self.session.state.forget(self.id)
+
+    async def _settle(self, error: BaseException | None) -> bool:
+        is_contained = isinstance(error, Exception | None) and not _find(Unsupported, error)
         if self.is_ended:
-            return error is None
-        if error is None:
+            if is_contained and error and self._origin is Origin.SERVE and not self.is_interrupted:
+                _log.error(
+                    "the handler failed after it had ended task %s", self.short, exc_info=error
+                )
+                return True
+            return error is None or (is_contained and self.is_interrupted)
+        if not is_contained:
+            # A plain handler may still be running.
+            self.is_lost |= self._origin is Origin.SERVE
+            await self._give_back("worker_abandon" if self._origin is Origin.SERVE else "release")
+        elif self._stop:
+            _log.warning("task %s was stopped: %s", self.short, self._stop)
+            await self._end("worker_abandon", stopped=self._stop)
+        elif self.is_interrupted:
+            if self.is_from_loop:
+                await self._end("release")
+        elif error is None:
             await self._deliver()
-            return True
-        if isinstance(error, Exception):
+        else:
             await self._report_error(error)
-            return True
-        await self._release()
-        return False
+        return is_contained
 
     async def _deliver(self) -> None:
-        result = self.result
-        if not isinstance(result, str | None):
-            result = json.dumps(result, ensure_ascii=False, default=str)
+        is_served = self._origin is Origin.SERVE
         try:
-            await self.session.done(self, result=result)
+            await self._end("done", **result_arguments(self.result, is_strict=is_served))
         except UsageError as error:
-            await self._fail(error.message)
-        except Unknown:
-            # The retry is refused if the first call took effect.
-            with suppress(Conflict, Precondition):
-                await self.session.done(self, result=result)
+            # Another run of the same handler would be paid for, and end the same way.
+            await self._report_error(Fail(error.message, retry=not is_served))
+        except Conflict:
+            if not self.is_from_loop:
+                raise
+            self.is_lost = True
+            await self._end("release")
+        except (Precondition, Denied) as error:
+            if not is_served:
+                raise
+            await self._report_error(Fail(error.message, retry=True))
 
-    async def _report_error(self, error: Exception) -> None:
+    async def _report_error(self, error: BaseException) -> None:
         """Fail the task with *error* as the reason, or defer it if *error* is a `Snooze`."""
-        snooze = _find_snooze(error)
         try:
-            if snooze is not None:
-                later = f"{max(1, round(snooze.seconds))}s"
-                await self.session.release(self, later=later, note=snooze.note)
-                return
-            _log.error("task %s failed: %s", self.short, self.title, exc_info=error)
-            await self._fail(f"{type(error).__name__}: {error}")
+            if snooze := _find(Snooze, error):
+                await self._end(
+                    "release", later=f"{max(1, round(snooze.seconds))}s", note=snooze.note
+                )
+            elif fail := _find(Fail, error):
+                _log.error("task %s failed: %s", self.short, fail.reason)
+                await self._end("fail", reason=_reason(fail.reason), final=not fail.retry)
+            else:
+                _log.error("task %s failed: %s", self.short, self.title, exc_info=error)
+                await self._end("fail", reason=_reason(_described(error)))
         except Conflict:
             # The task's new holder reports its outcome.
             self.is_lost = True
 
-    async def _fail(self, reason: str) -> None:
-        await self.session.fail(self, reason=reason[:_REASON_CHARACTERS_MAX])
+    async def _end(self, operation: str, **arguments: Any) -> None:
+        state = self.session.state
+        if self.is_from_loop:
+            await _even_if_cancelled(partial((await state.queue()).end, self, operation, arguments))
+        else:
+            await state.polled.end_directly(self, operation, arguments)
 
-    async def _release(self) -> None:
+    async def _give_back(self, operation: str) -> None:
+        state = self.session.state
         with anyio.move_on_after(RELEASE_S_MAX, shield=True):
+            end = (await state.queue()).end if self.is_from_loop else state.polled.end_directly
             try:
-                await self.session.release(self)
+                await end(self, operation, {})
             except MeshError as error:
                 _log.warning("task %s was not released: %s", self.short, error)
 
 
+async def _even_if_cancelled(send: Callable[[], Awaitable[None]]) -> None:
+    """Send what has been paid for. A cancellation waits only briefly for that."""
+    try:
+        await send()
+    except anyio.get_cancelled_exc_class():
+        with anyio.move_on_after(RELEASE_S_MAX, shield=True), suppress(MeshError):
+            await send()
+        raise
+
+
+def _number(value: Any) -> Any:
+    """Convert the numbers of other libraries, such as a price as a Decimal."""
+    if isinstance(value, bool) or not isinstance(value, Real | Decimal):
+        return value
+    return int(value) if isinstance(value, Integral) else float(value)
+
+
+def _find(kind: type[_Error], error: BaseException | None) -> _Error | None:
+    """Return the exception of this *kind* in *error*, even in an exception group."""
+    if isinstance(error, BaseExceptionGroup):
+        found = (_find(kind, member) for member in error.exceptions)
+        return next(filter(None, found), None)
+    return error if isinstance(error, kind) else None
+
+
+def _described(error: BaseException) -> str:
+    if isinstance(error, BaseExceptionGroup):
+        return "; ".join(map(_described, error.exceptions))
+    try:
+        return f"{type(error).__name__}: {error}"
+    except Exception:  # noqa: BLE001 - its `__str__` is broken
+        return type(error).__name__
+
+
+def _reason(text: str) -> str:
+    return text[:_REASON_CHARACTERS_MAX].encode(errors="replace").decode()
+
+
 class Task(ClaimedTask):
     """
-    A claimed task, used as an asynchronous context manager.
+    A claimed task, as an asynchronous handler gets it, or used as a context manager.
 
         async with task:
-            task.result = await build(task.title)
+            task.result = await build(task.input)
 
     Leaving the block completes the task with `result`. An exception fails the task, and is logged
-    and suppressed; `Snooze` defers it instead. If the claim is lost, because a person released it
-    or another agent took it over, the block is cancelled. If the block is cancelled from outside,
-    the claim is released.
+    and suppressed; `Snooze` defers it instead. If the claim is lost or the run is stopped, the
+    block is cancelled. If the block is cancelled from outside, the claim is released.
     """
 
-    __slots__ = ("_scope",)
+    __slots__ = ("_block",)
 
-    _scope: anyio.CancelScope
+    _block: AbstractContextManager[None]
 
     async def progress(self, percent: int, note: str | None = None) -> None:
         """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
-        await self.session.progress(self, percent, note)
+        await self._progress(percent, note)
 
     async def report(self, percent: int) -> None:
         """Report task progress, best effort: calls within a second of the last are dropped."""
-        if self.is_report_due(percent):
-            await self.send_report(percent)
+        await self._report(percent)
 
-    def lose(self) -> None:
-        super().lose()
-        # `report` can find the claim lost before the block is entered.
-        if hasattr(self, "_scope"):
-            self._scope.cancel()
+    async def spend(
+        self,
+        cost: float | None = None,
+        *,
+        model: str | None = None,
+        input_tokens: int | None = None,
+        cached_tokens: int | None = None,
+        output_tokens: int | None = None,
+    ) -> None:
+        """
+        Add one model call to the task's usage. Then raise Stopped if the run must end.
+
+        *cost* is in US dollars. Without it, a hard budget estimates it from *model* and the tokens.
+        """
+        await self._spend(
+            model,
+            cost=cost,
+            input_tokens=input_tokens,
+            cached_tokens=cached_tokens,
+            output_tokens=output_tokens,
+        )
+
+    async def ask(self, text: str) -> str:
+        """
+        Return a person's answer to the question *text*.
+
+        Without an answer, this asks the question and raises Stopped. Once it is answered, the task
+        runs again from its start.
+        """
+        return await self._ask(text)
 
     async def __aenter__(self) -> Self:
-        self._scope = anyio.CancelScope()
-        self._scope.__enter__()
-        self.session.state.begin(self)
+        # `serve` itself begins and ends the run.
+        if self._origin is not Origin.SERVE:
+            self._block = self.interruptible()
+            self._block.__enter__()
+            self.session.state.begin(self)
         return self
 
     async def __aexit__(
@@ -207,20 +444,85 @@ class Task(ClaimedTask):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
-        self.session.state.end(self)
+        if self._origin is Origin.SERVE:
+            return False
         try:
-            if self._scope.__exit__(kind, error, trace) and error is not None:
-                return True
+            if self._block.__exit__(kind, error, trace):
+                error = None
         except BaseException as rest:  # noqa: BLE001 - what else went wrong while it was cancelled
             error = rest
         return await self.settle(error)
 
 
-def _find_snooze(error: BaseException) -> Snooze | None:
-    """Return the `Snooze` (a request to defer the task) in *error*, even in an exception group."""
-    if isinstance(error, BaseExceptionGroup):
-        return next(filter(None, map(_find_snooze, error.exceptions)), None)
-    return error if isinstance(error, Snooze) else None
+class BlockingTask(ClaimedTask):
+    """
+    A claimed task for a plain handler or `with` block: the methods of `Task`, without `await`.
+
+    Plain code cannot be interrupted. If the claim is lost or the run is stopped, `is_lost` is set,
+    and `progress` and `spend` raise.
+    """
+
+    __slots__ = ("_pid", "_run")
+
+    def __init__(self, view: dict[str, Any], session: Session, run: Callable[..., Any]) -> None:
+        super().__init__(view, session)
+        self._run, self._pid = run, os.getpid()
+
+    def _call(self, function: Callable[..., Awaitable[_T]], *args: Any, **more: Any) -> _T:
+        require_process(self._pid)
+        if self._is_settled and self._origin is Origin.SERVE:
+            raise Stopped(f"the run of task {self.short} has ended", hint=_STOPPED_HINT)
+        result: _T = self._run(function, *args, **more)
+        return result
+
+    def progress(self, percent: int, note: str | None = None) -> None:
+        """Record the task's progress. Raises Conflict if this agent no longer has the claim."""
+        return self._call(self._progress, percent, note)
+
+    def report(self, percent: int) -> None:
+        """Report task progress, best effort: calls within a second of the last are dropped."""
+        if self._scope is not None:  # A coroutine has this task, and awaits the call.
+            return self._call(self._report, percent)
+        return self._call(self.send_report, percent) if self.is_report_due(percent) else None
+
+    def spend(
+        self,
+        cost: float | None = None,
+        *,
+        model: str | None = None,
+        input_tokens: int | None = None,
+        cached_tokens: int | None = None,
+        output_tokens: int | None = None,
+    ) -> None:
+        """Add one model call to the task's usage; see `Task.spend`."""
+        return self._call(
+            self._spend,
+            model,
+            cost=cost,
+            input_tokens=input_tokens,
+            cached_tokens=cached_tokens,
+            output_tokens=output_tokens,
+        )
+
+    def ask(self, text: str) -> str:
+        """Return a person's answer to the question *text*; see `Task.ask`."""
+        return self._call(self._ask, text)
+
+    def __enter__(self) -> Self:
+        if self._origin is not Origin.SERVE:
+            self._call(self._begin)
+        return self
+
+    async def _begin(self) -> None:
+        self.session.state.begin(self)
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> bool:
+        return self._origin is not Origin.SERVE and self._call(self.settle, error)
 
 
 class Work:
@@ -242,26 +544,11 @@ class Work:
         return self
 
     async def __anext__(self) -> Task:
-        view = await self.take()
-        if view is None:
-            raise StopAsyncIteration
-        return Task(view, self._session)
+        for claim in await self.take(1):
+            return await Task(claim.view, self._session).prepare(Origin.WORK, claim.input)
+        raise StopAsyncIteration
 
-    async def take(self) -> dict[str, Any] | None:
-        """Wait for a ready task and claim it; with `until_empty`, return None if none remain."""
-        session = self._session
-        with session.state.seeking():
-            while True:
-                changed = session.state.next_change()
-                task = await session.claim_best(**self._filters, waits=True)
-                if task is not None:
-                    return task
-                if self._until_empty and await self._is_empty():
-                    return None
-                with anyio.move_on_after(POLL_S if session.state.listen() else _FIRST_POLL_S):
-                    await changed.wait()
-                await anyio.sleep(random.uniform(0, _JITTER_S))  # noqa: S311 - no secret
-
-    async def _is_empty(self) -> bool:
-        counts = await self._session.ask("backlog", **self._filters)
-        return not (counts["ready"] or counts["claimed"] or counts["later"])
+    async def take(self, most: int) -> list[Claim]:
+        """Wait for ready tasks and claim up to *most*; with `until_empty`, none if none remain."""
+        queue = await self._session.state.queue()
+        return await queue.take(self._filters, most, until_empty=self._until_empty)

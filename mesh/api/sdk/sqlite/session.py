@@ -12,10 +12,11 @@ import anyio
 from anyio import to_thread
 
 from crdt.classes import define
-from mesh.api.sdk.session import Caller, ConnectedSession, SessionState
-from mesh.api.sdk.sqlite import work, worknodes
+from mesh.api.sdk.session import Caller, ConnectedSession
+from mesh.api.sdk.sqlite import values, work, worknodes
 from mesh.api.sdk.sqlite.schema import TaskFile
 from mesh.api.sdk.sqlite.views import Transaction, session_label
+from mesh.api.sdk.state import SessionState
 from mesh.core.errors import NotFound, Precondition, UsageError
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
@@ -47,6 +48,9 @@ HANDLERS: Final[Mapping[str, Handler]] = {
     "release": work.release,
     "agents": work.agents,
     "backlog": work.backlog,
+    "values_create": values.create,
+    "values_input": values.input_,
+    "values_results": values.results,
 }
 #: Arguments that need a mesh, by operation.
 _UNSUPPORTED: Final = {
@@ -78,7 +82,7 @@ class FileSession(ConnectedSession):
 
     def __init__(self, path: Path, session: str, group: TaskGroup) -> None:
         self.caller = Caller.of(session)
-        self.state = SessionState(self, group)
+        self.state = SessionState(self, group, None)
         self._path = path
         self._file: TaskFile
         self._reaped_s = -REAP_S

@@ -11,12 +11,15 @@ from crdt.classes import frozen
 from mesh.api.sdk.sqlite.eligibility import stage
 from mesh.core import sessions
 from mesh.core.errors import NotFound, UsageError
+from mesh.worknode.inputs import INPUT
 from mesh.worknode.names import safe_name
 from mesh.worknode.resolve import PREFIX_CHARACTERS_MIN
 from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, iso
 
 #: The parent of top-level Worknodes, named by `/` or `.`.
 ROOT: Final = ""
+#: The hidden field with the mark of the accepted result.
+RESULT_MARK: Final = "_result_mark"
 _HINT: Final = "use its id, or a prefix of it"
 _HOLDS: Final = "holds"
 _BELOW: Final = """
@@ -59,6 +62,13 @@ class Transaction:
             "INSERT INTO events (at, type, node, session, data) VALUES (?, ?, ?, ?, ?)",
             (self.now_ms, type_, node, self.session or None, json.dumps(data)),
         )
+
+    def set_hidden(self, node: str, name: str, text: str | None) -> None:
+        """Set or remove a field that no view shows."""
+        fields = json.loads(self.scalar("SELECT fields FROM worknodes WHERE id = ?", node))
+        if fields.pop(name, None) != text:
+            stored = json.dumps(fields if text is None else {**fields, name: text})
+            self.database.execute("UPDATE worknodes SET fields = ? WHERE id = ?", (stored, node))
 
     # -- finding --------------------------------------------------------------------------------
 
@@ -115,7 +125,7 @@ class Transaction:
             "archived": False,
             "status": row["status"],
             "priority": fields.get("priority"),
-            "fields": dict(sorted(fields.items())),
+            "fields": {name: fields[name] for name in sorted(fields.keys() - {INPUT, RESULT_MARK})},
             "created": {"at": iso(row["created"]), "by": _author(row["created_by"])},
             "updated": {"at": iso(row["updated"]), "by": _author(row["updated_by"])},
             "children": self.scalar("SELECT count(*) FROM worknodes WHERE parent = ?", node),
@@ -136,7 +146,7 @@ class Transaction:
 
         If it has no active claim, the calling agent's latest one is shown instead.
         """
-        row = self.query("SELECT holder, result FROM worknodes WHERE id = ?", node)[0]
+        row = self.query("SELECT holder, result, fields FROM worknodes WHERE id = ?", node)[0]
         claims = self.query("SELECT * FROM claims WHERE node = ? ORDER BY attempt", node)
         by_number = {claim["number"]: claim for claim in claims}
         own = [claim for claim in claims if claim["session"] == self.session]
@@ -146,6 +156,7 @@ class Transaction:
         result = None if accepted is None else self._result(accepted)
         return {
             **self.view(node),
+            **({"has_input": True} if INPUT in json.loads(row["fields"]) else {}),
             "claim": None if current is None else self._claim(current),
             "result": result,
             "alternates": [other for other in delivered if other != result],

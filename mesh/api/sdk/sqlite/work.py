@@ -10,10 +10,11 @@ from typing import Any, Final
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
 from mesh.api.sdk.sqlite.eligibility import assigned_to_others, describe, is_offered, obstacle
-from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
+from mesh.api.sdk.sqlite.views import RESULT_MARK, ROOT, Transaction, session_label
 from mesh.api.sdk.sqlite.worknodes import apply, is_open, refresh_urgency
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
+from mesh.core.json_values import result_mark
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import is_running
 from mesh.worknode.lifecycle.status import RETRIES_DEFAULT
@@ -278,6 +279,8 @@ def done(tx: Transaction, args: dict[str, Any]) -> Any:
         tx.database.execute(
             "UPDATE worknodes SET result = ? WHERE id = ?", (own["number"], row["id"])
         )
+        mark = result_mark(args["result"], args["result_type"], is_stripped=True)
+        tx.set_hidden(row["id"], RESULT_MARK, mark)
         tx.record_event("task.completed", row["id"], own["attempt"])
     return tx.task_view(row["id"])
 
@@ -292,7 +295,7 @@ def fail(tx: Transaction, args: dict[str, Any]) -> Any:
     failures = row["failures"] + 1
     retries = json.loads(row["fields"]).get("max_retries", RETRIES_DEFAULT)
     pause_ms = min(1000 * failures**4, RETRY_MS_MAX)
-    is_over = failures > retries
+    is_over = failures > retries or args["final"]
     _end(
         tx,
         row,

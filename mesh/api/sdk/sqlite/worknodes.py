@@ -12,12 +12,14 @@ from capability.ids import NONCE_BYTES, NodeKey, WorknodeId
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
 from mesh.core.errors import Precondition, UsageError
+from mesh.core.json_values import checked_input
 from mesh.core.writes import AddToSet, Append, Create, Increment, RemoveFromSet, SetRegister, Write
 from mesh.operations.arguments import any_of
 from mesh.operations.local_time import LocalZone
 from mesh.operations.shorthands import changes_of
 from mesh.worknode.compose import check_expected, create_writes, shared_key, update_writes
 from mesh.worknode.fuzzy_match import choice_of, unaccented
+from mesh.worknode.inputs import INPUT
 from mesh.worknode.kinds import BUILT_IN_KINDS, KindRegistry
 from mesh.worknode.parsing import ParseContext
 from mesh.worknode.record import CLAIMABLE
@@ -84,6 +86,8 @@ def create(tx: Transaction, args: dict[str, Any]) -> Any:
         )
         tx.record_event("node.created", node, creation.kind)
         apply(tx, node, composed.writes[1:])
+        if args["input"] is not None:
+            tx.set_hidden(node, INPUT, checked_input(args["input"]))
     return {**tx.view(node), "existed": existed}
 
 

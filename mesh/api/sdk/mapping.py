@@ -1,0 +1,222 @@
+"""
+`map`: a task for each input, and the results as they come.
+
+Each task's key is the map's key and the input's index. So a repeated call finds the same tasks,
+and the submitter has nothing to store.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import time
+from collections import deque
+from collections.abc import AsyncIterable, Iterable, Mapping, Sized
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
+
+import anyio
+
+from crdt.classes import field, frozen
+from mesh.api.sdk.errors import Unsupported, error_of
+from mesh.api.sdk.helpers import RETRY_S, masked, repeated
+from mesh.api.sdk.results import WAIT_S, Awaited, value_of
+from mesh.api.sdk.values import json_text
+from mesh.core.errors import BackPressure, Conflict, UsageError
+
+if TYPE_CHECKING:
+    from mesh.api.sdk.session import Session
+
+#: The open tasks of one map, and the size of their inputs, which every node keeps in memory.
+OPEN_MAX: Final = 1_000
+OPEN_CHARACTERS_MAX: Final = 64 * 1024 * 1024
+#: One call creates this many tasks, or those with this much input, or those read in this time.
+BATCH_TASKS: Final = 100
+_BATCH_CHARACTERS: Final = 150_000
+_BATCH_S: Final = 0.2
+_TITLE_CHARACTERS_MAX: Final = 80
+#: A map that ends sooner shows no progress.
+_QUIET_S: Final = 1.0
+
+
+@frozen
+class Outcome:
+    """
+    How the task for one input of `map` has ended.
+
+    Attributes:
+        index: The input's position, from 0.
+        input: The object that was passed in.
+        id: The task's id.
+        stage: `done`, `failed` or `cancelled`.
+    """
+
+    index: int
+    input: Any
+    id: str
+    stage: str
+    _end: Mapping[str, Any] = field(repr=False)
+
+    @property
+    def result(self) -> Any:
+        """The task's result. Raises TaskFailed if it has failed or was cancelled."""
+        return value_of(self._end)
+
+
+class _Input(NamedTuple):
+    position: int
+    value: Any
+    text: str
+
+
+class Batch:
+    """The tasks of one map. Its owner reads the inputs, on the thread that made them."""
+
+    def __init__(self, session: Session, inputs: object, under: str | None, key: object) -> None:
+        is_iterable = isinstance(inputs, Iterable | AsyncIterable)
+        if not is_iterable or isinstance(inputs, str | bytes):
+            raise UsageError(
+                f"the inputs are a {type(inputs).__name__}",
+                hint="pass a list or another iterable, with one value for each task",
+            )
+        if key is not None and not (isinstance(key, str) and key):
+            raise UsageError(
+                f"invalid key: {key!r:.40}", hint="pass a name for this batch, or None"
+            )
+        self.outcomes: deque[Outcome] = deque()
+        self.is_read = False
+        self._session, self._under = session, under
+        self._name = str(key or "")
+        self._key = self._name or os.urandom(12).hex()
+        self._total = len(inputs) if isinstance(inputs, Sized) else None
+        self._unsent: list[_Input] = []
+        self._open: dict[str, _Input] = {}
+        self._awaited = Awaited(session)
+        self._read = self._ended = self._failed = self._open_characters = 0
+        self._unsent_characters = 0
+        self._began_s = self._stepped_s = time.monotonic()
+
+    @property
+    def is_over(self) -> bool:
+        return self.is_read and not self._unsent and not self._open
+
+    @property
+    def wants_input(self) -> bool:
+        has_room = (
+            len(self._open) + BATCH_TASKS <= OPEN_MAX
+            and self._open_characters < OPEN_CHARACTERS_MAX
+        )
+        is_full = len(self._unsent) >= BATCH_TASKS or self._unsent_characters >= _BATCH_CHARACTERS
+        is_late = bool(self._unsent) and time.monotonic() > self._stepped_s + _BATCH_S
+        return has_room and not (self.is_read or is_full or is_late)
+
+    def add(self, value: object) -> None:
+        text = json_text(value, f"input {self._read}")
+        self._unsent.append(_Input(self._read, value, text))
+        self._read += 1
+        self._unsent_characters += len(text)
+
+    async def step(self) -> None:
+        """Create the tasks for the inputs so far, and collect outcomes. Wait only if need be."""
+        is_shown = self._show_progress()
+        try:
+            if self._unsent:
+                await self._create()
+            if self._open:
+                is_first = time.monotonic() < self._began_s + _QUIET_S
+                wait_s = _QUIET_S if is_first or self._unsent else WAIT_S
+                may_go_on = self.wants_input and not self._unsent
+                self._collect(await self._awaited.ended(0 if may_go_on else wait_s))
+            elif self._unsent:
+                await anyio.sleep(RETRY_S)
+        finally:
+            self._stepped_s = time.monotonic()
+            # The program may print next.
+            if is_shown:
+                _draw("")
+
+    async def _create(self) -> None:
+        if not await self._session.state.has_values():
+            raise Unsupported.of("map")
+        tasks = [self._creation(it) for it in self._unsent]
+        response = await repeated(self._session, "values_create", tasks=tasks, answer="short")
+        created = response["created"]
+        if response["differs"]:
+            raise Conflict(
+                f"input {self._unsent[len(created) - 1].position} differs from that of the earlier "
+                f"map with the key {self._key!r:.60}, in task {created[-1]['short']}",
+                hint="pass the same inputs in the same order, or use a new key",
+            )
+        for task, sent in zip(created, self._unsent, strict=False):
+            self._open[task["id"]] = sent
+            self._awaited.add(task["id"])
+            self._open_characters += len(sent.text)
+            self._unsent_characters -= len(sent.text)
+        del self._unsent[: len(created)]
+        # A swarm that is at its limit of open tasks has room again when some have ended.
+        if response["refusal"] and not isinstance(
+            error := error_of(response["refusal"]), BackPressure
+        ):
+            raise error
+
+    def _creation(self, sent: _Input) -> list[Any]:
+        arguments = masked({"input": sent.text})
+        title = f"{self._name[:30]} {sent.position}: {arguments['input'][:_TITLE_CHARACTERS_MAX]}"
+        title = "".join(c if c.isprintable() else " " for c in title).strip()
+        if len(title) > _TITLE_CHARACTERS_MAX:
+            title = title[: _TITLE_CHARACTERS_MAX - 1] + "…"
+        return [
+            title,
+            {**arguments, "under": self._under, "key": f"map:{self._key}:{sent.position}"},
+        ]
+
+    def _collect(self, ended: list[dict[str, Any]]) -> None:
+        for end in sorted(ended, key=lambda end: self._open[end["id"]].position):
+            sent = self._open.pop(end["id"])
+            self._open_characters -= len(sent.text)
+            self._ended += 1
+            self._failed += end["stage"] != "done"
+            self.outcomes.append(
+                Outcome(sent.position, sent.value, end["id"], str(end["stage"]), end)
+            )
+
+    def _show_progress(self) -> bool:
+        if time.monotonic() < self._began_s + _QUIET_S or not (sys.stderr and sys.stderr.isatty()):
+            return False
+        total = self._read if self.is_read else self._total
+        line = f"{self._ended:,} tasks" if total is None else f"{self._ended:,} of {total:,} tasks"
+        line += " have ended" + f", {self._failed:,} without a result" * bool(self._failed)
+        _draw("; ".join(filter(None, (line, self._awaited.why))))
+        return True
+
+
+def _draw(line: str) -> None:
+    line = "".join(filter(str.isprintable, line))[: shutil.get_terminal_size().columns - 1]
+    sys.stderr.write(f"\r{line}\x1b[K")
+    sys.stderr.flush()
+
+
+class Map:
+    """The asynchronous iterator that `Session.map` returns."""
+
+    def __init__(self, batch: Batch, inputs: Iterable[Any] | AsyncIterable[Any]) -> None:
+        self._batch = batch
+        self._inputs = aiter(inputs) if isinstance(inputs, AsyncIterable) else iter(inputs)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Outcome:
+        batch, inputs = self._batch, self._inputs
+        while not batch.outcomes:
+            while batch.wants_input:
+                try:
+                    batch.add(
+                        await anext(inputs) if isinstance(inputs, AsyncIterable) else next(inputs)
+                    )
+                except (StopIteration, StopAsyncIteration):
+                    batch.is_read = True
+            if batch.is_over:
+                raise StopAsyncIteration
+            await batch.step()
+        return batch.outcomes.popleft()

@@ -1,0 +1,121 @@
+"""Python values as JSON. The libraries whose objects it converts are never imported for that."""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import math
+import sys
+from collections.abc import Mapping
+from datetime import date, time
+from decimal import Decimal
+from pathlib import PurePath
+from typing import Any, Final
+from uuid import UUID
+
+import attrs
+
+from mesh.api.sdk.errors import log_warning
+from mesh.core.errors import UsageError
+from mesh.core.json_values import JSON, NESTING_MAX, TEXT, VALUE_BYTES_MAX
+
+#: `str()` loses nothing of these.
+_TEXTUAL: Final = (date, time, PurePath, UUID, Decimal)
+_HINT: Final = (
+    "use JSON values, dataclasses, attrs or Pydantic models, or NumPy arrays; convert anything else"
+)
+
+
+def json_text(value: object, name: str) -> str:
+    """Return *value* as JSON. Raises UsageError, which calls it *name*, if it has no such form."""
+    try:
+        text = json.dumps(_plain(value, (name,)), ensure_ascii=False)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"{name} has no JSON form: {error}", hint=_HINT) from error
+    return _storable(text, name)
+
+
+def result_arguments(value: object, *, is_strict: bool) -> dict[str, str]:
+    """Return the arguments of `done`. Unless *is_strict*, other types become their `str()`."""
+    if value is None:
+        return {}
+    if isinstance(value, str):
+        return {"result": _storable(str.__str__(value), "the result"), "result_type": TEXT}
+    if is_strict:
+        return {"result": json_text(value, "the result"), "result_type": JSON}
+    lossy: set[str] = set()
+
+    def convert(other: object) -> object:
+        try:
+            form = _unpacked(other)
+        except (TypeError, ValueError):
+            form = other
+        if form is other and not isinstance(other, _TEXTUAL):
+            lossy.add(type(other).__name__)
+        return str(other) if form is other else form
+
+    try:
+        text = json.dumps(value, ensure_ascii=False, default=convert)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise UsageError(f"the result has no JSON form: {error}", hint=_HINT) from error
+    if lossy:
+        log_warning(f"a result stores only the str() of {', '.join(sorted(lossy))}; {_HINT}")
+    return {"result": _storable(text, "the result"), "result_type": JSON}
+
+
+def _storable(text: str, name: str) -> str:
+    try:
+        size = len(text.encode())
+    except UnicodeEncodeError as error:
+        raise UsageError(
+            f"{name} contains {text[error.start]!r}, which is not valid Unicode",
+            hint='decode its source with the right encoding, or with errors="replace"',
+        ) from None
+    if size > VALUE_BYTES_MAX:
+        raise UsageError(
+            f"{name} has {size} bytes, and the limit is {VALUE_BYTES_MAX}",
+            hint="attach it to the task as a file: m.attach(task, path)",
+        )
+    return text
+
+
+def _unpacked(value: Any) -> Any:
+    """Return the members of a model or an array; *value* itself for any other type."""
+    kind, numpy = type(value), sys.modules.get("numpy")
+    if hasattr(kind, "model_dump"):
+        return value.model_dump(mode="json")
+    if hasattr(kind, "__fields__") and hasattr(kind, "json"):  # Pydantic 1
+        return json.loads(value.json())
+    if dataclasses.is_dataclass(kind):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)}
+    if attrs.has(kind):
+        return attrs.asdict(value, recurse=False)
+    if numpy is not None and isinstance(value, numpy.ndarray | numpy.generic):
+        members = value.tolist()
+        return value if isinstance(members, numpy.generic) else members
+    return value
+
+
+def _plain(value: object, path: tuple[object, ...]) -> object:
+    if len(path) > NESTING_MAX:
+        raise _refusal(path[:1], f"contains itself, or nests more than {NESTING_MAX} levels deep")
+    if isinstance(value, float) and not math.isfinite(value):
+        raise _refusal(path, f"is {value}, which JSON has no number for")
+    if isinstance(value, str | int | float | None):
+        return value
+    if isinstance(value, list | tuple):
+        return [_plain(member, (*path, index)) for index, member in enumerate(value)]
+    if isinstance(value, Mapping):
+        for key in value:
+            if not isinstance(key, str):
+                raise _refusal(path, f"has the {type(key).__name__} key {key!r:.40}, not a string")
+        return {key: _plain(member, (*path, key)) for key, member in value.items()}
+    if (form := _unpacked(value)) is value:
+        raise _refusal(path, f"is of type {type(value).__name__}, which has no JSON form")
+    return _plain(form, path)
+
+
+def _refusal(path: tuple[object, ...], problem: str) -> UsageError:
+    name, *keys = path
+    place = " at " + "".join(f"[{key!r:.40}]" for key in keys) if keys else ""
+    return UsageError(f"{name}{place} {problem}", hint=_HINT)
