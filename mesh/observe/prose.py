@@ -46,7 +46,9 @@ def masked_arguments(
 ) -> dict[str, Any]:
     """Return an operation's *arguments* with the secrets that this process knows hidden."""
     masking = _Masking(warn)
-    return {name: masking.argument(name, value) for name, value in arguments.items()}
+    # A typed result is data, like an input.
+    kinds = {"result": "data"} if arguments.get("result_type") == "json" else {}
+    return {name: masking.argument(kinds.get(name, name), it) for name, it in arguments.items()}
 
 
 def masked_json(text: str) -> str:

@@ -1,5 +1,5 @@
 """
-Copies of attached files for an agent, and of what people have said beyond the room of a prompt.
+Copies of attached files for an agent, of a task's input, and of what a prompt has no room for.
 
 They are inside its working folder, which is the one place that every agent's tools and every
 sandbox can read. Git ignores them, and they are removed before the work is committed.
@@ -36,6 +36,7 @@ COPIED_BYTES_MAX: Final = 100 * 1024 * 1024
 #: Of people's text in a prompt, which is about 20,000 tokens and more than one message can have.
 SAID_CHARACTERS_MAX: Final = 80_000
 _LABEL_CHARACTERS: Final = 40
+_INPUT: Final = ".input.json"
 _SAID: Final = ".earlier-messages.md"
 #: Gemini CLI refuses to read ignored files. It strips the space, and so takes the second line for
 #: an exception, while to git that is one more name.
@@ -49,6 +50,13 @@ _SKIP_S_MAX: Final = 1_800.0
 def folder_of(task: str) -> str:
     """Return the folder of a task's copies. Several tasks may share a working folder."""
     return f".mesh-files-{task[:ID_CHARACTERS]}"
+
+
+def input_file(task: Mapping[str, Any], folder: Path) -> str | None:
+    """Return the path of the copy of a task's input, if it has one."""
+    return (
+        str(folder.absolute() / folder_of(task["id"]) / _INPUT) if task.get("has_input") else None
+    )
 
 
 def beyond_prompt(entries: Sequence[Entry]) -> list[Entry]:
@@ -81,6 +89,8 @@ def _places(brief: Mapping[str, Any]) -> Iterator[tuple[Attachment, str | None]]
 def prompt_lines(task: Mapping[str, Any], brief: Mapping[str, Any]) -> list[str]:
     """Return the lines of a prompt that name the files."""
     lines = []
+    if task.get("has_input"):
+        lines.append(f"- `{folder_of(task['id'])}/{_INPUT}` (the task's input)")
     for file, path in _places(brief):
         name = f"{folder_of(task['id'])}/{path}" if path else safe_file_name(file["name"])
         notes = [f"id {file['short']}", f"{file['size']:,} bytes"]
@@ -123,12 +133,17 @@ class Copies:
         self._is_first = False
         brief = brief_of(self.assignment, self.task) if is_due and command.resident else {}
         said = beyond_prompt(brief.get("work_log", ()))
-        if not (said or brief.get("attachments")):
+        has_input = is_due and self.assignment.task.get("has_input")
+        if not (has_input or said or brief.get("attachments")):
             return
         self._is_made = True
         self.close()
         with self._create(".gitignore") as ignore:
             ignore.write(_IGNORE)
+        if has_input:
+            text = self.assignment.client.call("values_input", {"node": self.assignment.task["id"]})
+            with self._create(_INPUT) as target:
+                target.write(f"{text}\n".encode())
         if said:
             texts = (f"## {it['kind']} by {it['by']}, {it['at']}\n\n{it['text']}\n" for it in said)
             with self._create(_SAID) as target:

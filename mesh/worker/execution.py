@@ -23,7 +23,7 @@ from mesh.core.workers import ClaimState
 from mesh.observe.masking import TRACKED_VARIABLE, MaskedStream, Masker, tracked_digests
 from mesh.storage.attempt_logs import LogWriter, log_path
 from mesh.worker import confinement, machine
-from mesh.worker.attachments import Copies
+from mesh.worker.attachments import Copies, input_file
 from mesh.worker.attempt import Aborted, Attempt, ClaimChanged, Event, Exited, Output, Stop, Tick
 from mesh.worker.backoff import Backoff
 from mesh.worker.confinement import Cell, Seat
@@ -392,6 +392,7 @@ class Execution:
             "MESH_TASK_PRIORITY": "" if task["priority"] is None else str(task["priority"]),
             "MESH_TASK_ATTEMPT": str(self.assignment.attempt),
             "MESH_TASK_TOKEN": task["claim"]["token"],
+            "MESH_INPUT_FILE": input_file(task, checkout.folder),
             TRACKED_VARIABLE: " ".join(tracked_digests()) or None,
             **checkout.environment,
             **command.environment,

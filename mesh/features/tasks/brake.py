@@ -12,7 +12,7 @@ from mesh.core.workers import is_job_session
 from mesh.features.access.reusable_tickets import unreached
 from mesh.features.agents.claim_views import current_delivery, holder_name
 from mesh.features.agents.principals import member_refs
-from mesh.features.agents.registry import agent_of, local_agent, session_name
+from mesh.features.agents.registry import agent_of, has_loop, local_agent, session_name
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.replica.transient import current_members
@@ -81,6 +81,8 @@ def _reason(node: Node, task: WorknodeId, claim: Step) -> Reason | None:
         return None
     if replica.store.worknodes[task].is_exclusive:
         return "exclusive"
+    if has_loop(replica, author, claim.session):
+        return None
     if author == node.node_key:
         return None if is_job_session(local_agent(node, claim.session).session) else "no_worker"
     # A member that is limited to a subtree publishes no names of sessions.

@@ -27,7 +27,7 @@ from mesh.core.workers import FREE_RELEASES_MAX, is_job_session
 from mesh.core.writes import Move, SetRegister
 from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.agents.registry import agent_of, folder, local_agent, process_of
+from mesh.features.agents.registry import agent_of, folder, has_loop, local_agent, process_of
 from mesh.features.files.retention import is_present
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
@@ -237,6 +237,7 @@ async def _end_orphaned(node: Node, task: WorknodeId, claim: Step) -> None:
         if not await trio.to_thread.run_sync(tree.terminate, 0):
             return
         node.services.get(WorkerQueue).withhold(task, 0)
+    if is_job_session(context.session) or has_loop(node.replica, node.node_key, claim.session):
         # The task may be the cause, for example by exhausting the machine's memory. A member that
         # may not count the crashes has only the number of all releases.
         rerun = rerun_writes(context, task, CRASHED, claim.attempt)

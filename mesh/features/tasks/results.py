@@ -10,14 +10,15 @@ from capability.ids import CLASS_OWN, NONCE_BYTES, WorknodeId, own_key, worknode
 from capability.ops import NS_PLAIN, NS_WORK
 from capability.values import Value
 from mesh.core.errors import Denied, UsageError
-from mesh.core.json_values import VALUE_BYTES_MAX, restored_result, result_mark
+from mesh.core.json_values import RESULT_MARK, VALUE_BYTES_MAX, restored_result, result_mark
 from mesh.core.writes import Append, Create, SetRegister, Write
 from mesh.features.agents.claim_views import Caller, claim_for_result, stored_result
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.inputs import joined_text, split_text
-from mesh.worknode.reading import log
+from mesh.worknode.reading import log, register
 from mesh.worknode.text import node_of, node_value
+from mesh.worknode.view import Views
 
 #: A longer text becomes a document. Inline results stay in memory, while documents are packed.
 LINE_BYTES_MAX: Final = 1_024
@@ -79,10 +80,21 @@ async def mark_result(
         context.warn("the result will be read back as text, since recording its type needs WRITE")
 
 
+def _imported_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
+    """A task from `mesh migrate` has no attempts, and its result is a document."""
+    mark, text = register(replica, task_id, NS_PLAIN, RESULT_MARK), None
+    for child in replica.store.siblings(task_id):
+        found = Views(replica).brief(child)
+        is_imported = register(replica, child, NS_PLAIN, "source_id") is not None
+        if is_imported and (found["kind"], found["status"]) == ("result", "final"):
+            text = joined_text(replica, child, BODY)
+    return restored_result(text, mark if isinstance(mark, str) else None)
+
+
 def whole_result(replica: Replica, task_id: WorknodeId) -> tuple[str | None, bool]:
     """Return the text of a task's accepted result, and whether it is JSON."""
     if (result := replica.store.task_state(task_id).result) is None:
-        return None, False
+        return _imported_result(replica, task_id)
     value = stored_result(replica, task_id, result)
     if (document := node_of(value)) is not None:
         value = joined_text(replica, document, BODY)

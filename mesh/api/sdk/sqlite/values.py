@@ -7,9 +7,9 @@ from typing import Any
 
 from mesh.api.sdk.sqlite import worknodes
 from mesh.api.sdk.sqlite.eligibility import stage
-from mesh.api.sdk.sqlite.views import RESULT_MARK, Transaction
+from mesh.api.sdk.sqlite.views import Transaction
 from mesh.core.errors import Precondition
-from mesh.core.json_values import is_same_input, restored_result
+from mesh.core.json_values import RESULT_MARK, is_same_input, restored_result
 from mesh.operations.arguments import check
 from mesh.operations.specs import OPERATIONS
 from mesh.worknode.inputs import INPUT

@@ -11,6 +11,7 @@ from crdt.classes import frozen
 from mesh.api.sdk.sqlite.eligibility import stage
 from mesh.core import sessions
 from mesh.core.errors import NotFound, UsageError
+from mesh.core.json_values import RESULT_MARK
 from mesh.worknode.inputs import INPUT
 from mesh.worknode.names import safe_name
 from mesh.worknode.resolve import PREFIX_CHARACTERS_MIN
@@ -18,8 +19,6 @@ from mesh.worknode.text import ID_CHARACTERS, SHORT_CHARACTERS, iso
 
 #: The parent of top-level Worknodes, named by `/` or `.`.
 ROOT: Final = ""
-#: The hidden field with the mark of the accepted result.
-RESULT_MARK: Final = "_result_mark"
 _HINT: Final = "use its id, or a prefix of it"
 _HOLDS: Final = "holds"
 _BELOW: Final = """

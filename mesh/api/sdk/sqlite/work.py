@@ -10,11 +10,11 @@ from typing import Any, Final
 from capability.ids import NONCE_BYTES, WorknodeId
 from capability.values import TAG_PAIRS
 from mesh.api.sdk.sqlite.eligibility import assigned_to_others, describe, is_offered, obstacle
-from mesh.api.sdk.sqlite.views import RESULT_MARK, ROOT, Transaction, session_label
+from mesh.api.sdk.sqlite.views import ROOT, Transaction, session_label
 from mesh.api.sdk.sqlite.worknodes import apply, is_open, refresh_urgency
 from mesh.core import sessions
 from mesh.core.errors import Conflict, Precondition, UsageError
-from mesh.core.json_values import result_mark
+from mesh.core.json_values import RESULT_MARK, result_mark
 from mesh.core.writes import Append, SetRegister
 from mesh.observe.processes import is_running
 from mesh.worknode.lifecycle.status import RETRIES_DEFAULT

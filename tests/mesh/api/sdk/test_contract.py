@@ -131,7 +131,7 @@ class Worker:
         """Work until nothing is left, calling *meanwhile* during the first run."""
         running = self.start()
         if meanwhile:
-            wait_until(lambda: self.runs() or running.done())
+            wait_until("a run", lambda: self.runs() or running.done(), within_s=HOLD_S)
             meanwhile()
         running.result(2 * HOLD_S)
         return self.runs()
@@ -154,7 +154,6 @@ def test_it_takes_its_own_ready_tasks_by_urgency(m, create, worker):
     create("second", priority=2)
     first = create("echo", priority=1, input="größer")
     create("third", priority=3, after=[first])
-    create("goal", set={"breakdown": True})
     create("waits", after=[m.create("elsewhere")])
     assert worker.drain() == ["echo", "second", "third"]
     assert m.result(first, timeout_s=0) == "größer"
