@@ -24,6 +24,11 @@ def saved_branch(branch: str, commit: str) -> str:
     return f"{branch}{_SAVED}{commit[:12]}"
 
 
+def stash_prefix(task_id: str) -> str:
+    """Return how the branches start that keep the stashes of a task's confined commands."""
+    return f"{prefix_of(task_id)}{_SAVED}stash-"
+
+
 def is_saved_branch(name: str) -> bool:
     return _SAVED in name
 

@@ -12,7 +12,8 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.core.branches import COMMITTED_NOTE, saved_branch
+from mesh.core.branches import COMMITTED_NOTE, saved_branch, stash_prefix
+from mesh.worker.confinement import is_confined
 from mesh.worker.git import completeness, conflicts, local_files, references
 from mesh.worker.git.case_twins import case_twins
 from mesh.worker.git.change import Change
@@ -58,6 +59,7 @@ class TaskBranch:
         notes: Messages for the task's result on what was done besides the agent's own commits.
         is_published: Whether the branch leaves this machine.
         stranded: Why work of this attempt is not on the task's branch, if any is not.
+        stashes: The branches with the stashes of earlier attempts.
     """
 
     worktree: Worktree
@@ -67,6 +69,7 @@ class TaskBranch:
     notes: list[str] = field(factory=list)
     stranded: str | None = None
     opening: Opening | None = None
+    stashes: list[str] = field(factory=list)
     #: Conflicts that are unresolved, but that the index does not list at the moment.
     _carried: Unmerged = field(factory=dict)
     _status: list[str] | None = None
@@ -136,6 +139,7 @@ class TaskBranch:
         found, self._carried = sorted({*found, *self._carried}), {}
         branches = self.repository.references("refs/heads/")
         users = [name for name in branches if not name.startswith("refs/heads/mesh/")]
+        self.stashes = self._stashes(branches)
         modified = self.opening.modified if self.opening else []
         self.mark(Opening(self.worktree.head(), users, modified))
         return found
@@ -219,6 +223,10 @@ class TaskBranch:
     def close(self) -> None:
         """Remove the task's worktree, unless it contains work that is not on the task's branch."""
         worktree = self.worktree
+        branches = self.repository.references("refs/heads/mesh/") if is_confined() else {}
+        for name in self._stashes(branches):
+            if name not in self.stashes:
+                self.notes.append(f"A stash that the command left is on the branch {name}.")
         if worktree.is_usable() and (unsaved := self._unsaved()):
             self.notes.append(
                 f"Kept {worktree.folder}: the branch does not hold the contents of "
@@ -226,6 +234,10 @@ class TaskBranch:
             )
         elif worktree.is_usable() or not worktree.folder.exists():
             worktree.remove()
+
+    def _stashes(self, branches: Iterable[str]) -> list[str]:
+        names = (reference.removeprefix("refs/heads/") for reference in branches)
+        return [name for name in names if name.startswith(stash_prefix(self.worktree.folder.name))]
 
     def _unlock(self) -> None:
         """Repair what a killed git leaves. No command runs in the worktree any more."""

@@ -172,6 +172,7 @@ class GitWorkspace:
             else ""
         )
         notes = (_briefing(start, unresolved, failure), rivals, *self._notes(starting_point))
+        notes += tuple(map(_stash_note, branch.stashes))
         briefing = "\n".join(filter(None, (revert.briefing(starting_point), *notes)))
         check = partial(self._check_early, assignment, starting_point)
         checkout = GitCheckout(
@@ -245,6 +246,13 @@ class GitWorkspace:
 
 def _is_repair(task: Mapping[str, Any]) -> bool:
     return bool(task["fields"].get("repairs"))
+
+
+def _stash_note(branch: str) -> str:
+    return (
+        "An earlier attempt ended while it, or a git hook, had stashed changes. If they are "
+        f"missing here and still wanted, you may restore them with `git stash apply {branch}`."
+    )
 
 
 def _briefing(start: Start, unresolved: list[str], failure: str | None) -> str:

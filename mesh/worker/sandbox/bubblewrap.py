@@ -121,7 +121,7 @@ class Bubblewrap(Sandbox):
         settings = self._settings(layout.top)
         found = view.create(config_text(settings))
         self._views.append(view)
-        room.resources.callback(view.take_back)
+        room.resources.callback(view.close)
         room.resources.callback(self._views.remove, view)
         paths = named_files(layout, settings)
         if subcommand(room.git) == "submodule":

@@ -4,7 +4,7 @@ A private git directory for a confined command.
 The command sees a repository of its own that borrows the clone's objects, read-only. Git works in
 full there, stashes and branches included, and nothing that the command writes is ever used as
 configuration. The worker takes back only objects whose hash it has verified, the worktree's state,
-and the task's branch. It reads regular files only, and follows no link.
+the task's branch and its stashes. It reads regular files only, and follows no link.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from typing import BinaryIO, Final
 from attrs import define, field
 
 from mesh.core import reflog
+from mesh.core.branches import stash_prefix
 from mesh.features.processes.bubblewrap import Mount
 from mesh.observe.masking import COPIED_FILE
 from mesh.worker.git.process import GIT, MECHANICAL, Git, GitError, is_commit_id
@@ -51,6 +52,8 @@ _SETTINGS: Final = re.compile(
 _URL_LOGIN: Final = re.compile(r"(?<=://)[^/@\s]*@")
 _LOOSE: Final = re.compile(r"[0-9a-f]{2}/([0-9a-f]{38}|[0-9a-f]{62})")
 _LARGE: Final = re.compile(r"lfs/objects/(\w\w)/(\w\w)/\1\2[0-9a-f]{60}")
+#: The latest stashes of one command that are kept. A guess.
+_STASHES_MAX: Final = 20
 _CHUNK_BYTES: Final = 256 * 1024
 _TEXT_BYTES_MAX: Final = 64 * 1024 * 1024
 
@@ -195,6 +198,28 @@ class GitView:
                 self._git(*MECHANICAL, "update-ref", "--no-deref", "HEAD", head)
             self._head = head
             self._import_state(state)
+
+    def close(self) -> None:
+        """Take back the work of a command that has ended. Raises GitError as `take_back` does."""
+        try:
+            self.take_back()
+        finally:
+            self._keep_stashes()
+
+    def _keep_stashes(self) -> None:
+        """
+        Put each stash of a task on a branch, as when a hook was stopped before it could pop one.
+
+        It is not applied, since the command may have meant to discard those changes.
+        """
+        top = self._references().get("refs/stash")
+        if top is None or self.layout.branch_prefix is None:
+            return
+        logged = re.findall(r"(?m)^\w+ (\w+) ", self._text(Path("logs/refs/stash")))
+        for commit in filter(is_commit_id, dict.fromkeys((*logged[-_STASHES_MAX:], top))):
+            self._require_complete(commit)
+            name = f"refs/heads/{stash_prefix(self.layout.top.name)}{commit[:12]}"
+            self._git(*MECHANICAL, "update-ref", name, commit)
 
     def _references(self) -> dict[str, str]:
         lines = self._text(Path("packed-refs")).splitlines()

@@ -7,10 +7,12 @@ import shutil
 import subprocess
 
 import pytest
+from attrs import evolve
 
 from mesh.worker import confinement
 from mesh.worker.git.process import Git, GitError
 from mesh.worker.git.repository import Repository
+from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree
 from tests.mesh.worker.sandbox.site import MARKS
 
@@ -40,6 +42,21 @@ def test_work_on_a_branch_of_its_own_arrives_as_a_detached_head(site):
         "new",
     ]
     assert site.sh("git branch --list feature") == ""
+
+
+def test_the_stashes_that_a_command_leaves_are_named_and_serve_the_next_one(site):
+    folder, shell = site.worktree(), site.confine()
+    branch = TaskBranch(Worktree(Repository.open(site.clone), folder), "mesh/aaaabbbb-task", "Task")
+    run(shell, "echo popped > shared; git stash -q; git stash pop -q", folder)
+    run(shell, "echo work > shared; git stash -q; echo more > new; git stash -qu", folder)
+    following = evolve(branch)
+    following.build([], None)
+    assert (len(following.stashes), site.sh("git stash list")) == (2, "")
+    for name in following.stashes:
+        run(shell, f"git stash apply -q {name}", folder)
+    assert site.sh("cat shared new", folder) == "work\nmore"
+    branch.close()
+    assert all(name in " ".join(branch.notes) for name in following.stashes)
 
 
 def test_a_merge_in_progress_passes_both_ways(site):
