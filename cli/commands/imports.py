@@ -6,6 +6,7 @@ import base64
 import json
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, Final
 
@@ -32,8 +33,9 @@ _FIRST_LINE_CHARACTERS: Final = 1024 * 1024
 _SAMPLE_SIZE: Final = 200
 #: The number of tasks by which a repeated import is recognized. One of them suffices.
 _PLACE_SAMPLE_SIZE: Final = 5_000
-#: The field that marks the folder of a plan.
+#: The options that make a list a plan. Its folder keeps them, in fields of these names.
 _IN_ORDER: Final = "in_order"
+_BY_HEADING: Final = "by_heading"
 _NAMED_MAX: Final = 5
 
 _under = click.option(
@@ -173,6 +175,12 @@ def _warn_if_outside(app: App, report: dict[str, Any], under: str | None) -> Non
     help="Read it as a plan: steps wait for earlier ones, except neighbours marked [P], and boxes "
     "below a label such as 'Acceptance criteria' are criteria. Later imports of it do so too.",
 )
+@click.option(
+    "--by-heading",
+    is_flag=True,
+    help="Make one task of each heading of a plan, with all its text, if its boxes are steps of "
+    "one change. Implies --in-order.",
+)
 @_under
 @_dry_run
 def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **options: Any) -> None:
@@ -188,67 +196,104 @@ def list_(app: App, file: IO[bytes], form: str | None, name: str | None, **optio
     from mesh.features.imports.lists.texts import decoded  # noqa: PLC0415 - as above
 
     path, data = Path(file.name).absolute(), _read(file)
-    in_order = options.pop("in_order")
+    asked = _reading(in_order=options.pop(_IN_ORDER), by_heading=options.pop(_BY_HEADING))
     rows = csv_reimport.exported_rows(data) if form in {None, "csv"} else []
-    if rows and in_order:
-        raise UsageError("an export has its own dependencies", hint="leave out --in-order")
+    if rows and asked:
+        raise UsageError(
+            "an export has its own dependencies", hint="leave out --in-order and --by-heading"
+        )
     if rows and (report := csv_reimport.apply_edits(app, rows, options)):
         app.done(report, imported(report))
         return
-    parsed = csv_reimport.read_foreign(rows) if rows else read_list(data, path.name, form)
+    read = partial(read_list, data, path.name, form)
+    # A plan that has only headings cannot be read as a list.
+    first = asked if _BY_HEADING in asked else {}
+    parsed = csv_reimport.read_foreign(rows) if rows else read(**first)
     if form is None and is_export(decoded(data)):
         csv_reimport.refuse_own(app, parsed.items)
     name = name or _list_name(app, parsed, path, options["under"])
-    # Headings can be tasks only in a plan, so either reading may be the one that is known.
-    known = [*parsed.items, *(_plan_items(data, path.name, form) if parsed.likely_criteria else ())]
-    options["under"] = options["under"] or _default_place(app, name, lambda: known)
-    was_plan = not rows and _is_plan(app, name, options["under"])
+    is_outline = parsed.likely_criteria is not None or _BY_HEADING in asked
+    known = partial(_in_any_reading, read) if is_outline else parsed.items.copy
+    options["under"] = options["under"] or _default_place(app, name, known)
+    stored = {} if rows else _stored_reading(app, name, options["under"])
     criteria = set(parsed.likely_criteria or ())
     boxes = [it.id for it in parsed.items if it.title in criteria]
-    if in_order or was_plan:
-        parsed = read_list(data, path.name, form, in_order=True)
+    if asked or stored:
+        parsed = read(**(asked | stored))
     report = _send(app, parsed.items, name, options)
-    if in_order and not (was_plan or options["dry_run"]):
-        app.call("update", {"node": report["root"], "set": [[_IN_ORDER, True]]}, is_write=True)
+    new = [option for option in asked if option not in stored]
+    if new and not options["dry_run"]:
+        fields = [[option, True] for option in new]
+        app.call("update", {"node": report["root"], "set": fields}, is_write=True)
     _add_remarks(report, "skipped", (remark.to_json() for remark in parsed.skipped))
     _add_remarks(report, "warnings", (remark.to_json() for remark in parsed.warnings))
     report["extra_columns"] = list(parsed.extra_columns)
     app.done(report, imported(report))
+    for doubt in parsed.doubts if new or report["created"] else ():
+        app.warning(doubt)
     if report["created"] and parsed.likely_criteria is not None:
         _note_unordered(app, parsed.items, parsed.likely_criteria)
-    elif in_order and not was_plan:
-        _note_former_tasks(app, report["root"], [key for key in boxes if key in report["absent"]])
+    elif _BY_HEADING in new and report["absent"]:
+        _note_former_steps(app, report, known(), parsed.items)
+    elif new and (ids := _ids(report, [key for key in boxes if key in report["absent"]])):
+        app.warning(f"the earlier import made tasks of criteria; to end them: mesh cancel {ids}")
 
 
-def _plan_items(data: bytes, name: str, form: str | None) -> list[Item]:
-    from mesh.features.imports.lists import read_list  # noqa: PLC0415 - slow to import
+def _reading(*, in_order: bool, by_heading: bool) -> dict[str, bool]:
+    """Return the options that are on."""
+    if by_heading:
+        return {_IN_ORDER: True, _BY_HEADING: True}
+    return {_IN_ORDER: True} if in_order else {}
 
-    with suppress(UsageError):
-        return read_list(data, name, form, in_order=True).items
-    return []
+
+def _in_any_reading(read: Callable[..., ParsedList]) -> list[Item]:
+    """Return what an earlier import may have made of a Markdown list."""
+    found: list[Item] = []
+    for options in ((), (_IN_ORDER,), (_IN_ORDER, _BY_HEADING)):
+        with suppress(UsageError):
+            found += read(**dict.fromkeys(options, True)).items
+    return found
 
 
-def _is_plan(app: App, name: str, under: str | None) -> bool:
-    """Return whether the list was imported with --in-order, which then need not be repeated."""
+def _stored_reading(app: App, name: str, under: str | None) -> dict[str, bool]:
+    """Return the options with which a plan was imported, which then need not be repeated."""
     from mesh.features.imports.items import imported_id, list_key  # noqa: PLC0415 - slow to import
 
     try:
         parent = app.call("show", {"node": under or "/", "answer": "short"})["id"]
-        return bool(
-            app.call("show", {"node": imported_id(parent, list_key(name))})["fields"].get(_IN_ORDER)
-        )
+        fields = app.call("show", {"node": imported_id(parent, list_key(name))})["fields"]
     except MeshError as error:
         if error.code != NotFound.code:
             raise
-        return False
+        return {}
+    if not fields.get(_IN_ORDER):
+        return {}
+    return _reading(in_order=True, by_heading=bool(fields.get(_BY_HEADING)))
 
 
-def _note_former_tasks(app: App, root: str, keys: list[str]) -> None:
+def _note_former_steps(
+    app: App, report: dict[str, Any], known: list[Item], current: list[Item]
+) -> None:
+    # The report lists only the first of the absent items.
+    former = {item.id for item in known} - {item.id for item in current}
+    outermost = dict.fromkeys(it.id for it in known if it.id in former and it.parent not in former)
+    existing = []
+    for key in outermost:
+        with suppress(MeshError):
+            app.call("show", {"node": _ids(report, [key]), "answer": "short"})
+            existing.append(key)
+    if ids := _ids(report, existing):
+        app.warning(
+            "the earlier import's tasks for single steps are still there, so the work would be "
+            f"done twice; to end them: mesh archive {ids}"
+        )
+
+
+def _ids(report: dict[str, Any], keys: list[str]) -> str:
     from mesh.features.imports.items import imported_id  # noqa: PLC0415 - slow to import
     from mesh.worknode.compose import shared_key  # noqa: PLC0415 - as above
 
-    if ids := " ".join(imported_id(root, shared_key(key))[:10] for key in keys):
-        app.warning(f"the earlier import made tasks of criteria; to end them: mesh cancel {ids}")
+    return " ".join(imported_id(report["root"], shared_key(key))[:10] for key in keys)
 
 
 def _note_unordered(app: App, items: list[Item], criteria: list[str]) -> None:

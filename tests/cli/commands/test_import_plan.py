@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.mesh.features.imports.test_plans import PLAN
+from tests.mesh.features.imports.test_plans import PLAN, TEST_FIRST
 
 pytestmark = pytest.mark.integration
 
@@ -25,3 +25,16 @@ def test_a_plan_stays_a_plan_and_repeating_an_import_changes_nothing(running, tm
     (first,) = running.ok("ready")
     running.ok("done", first["id"])
     assert [it["title"][:4] for it in running.ok("ready")] == ["T003", "T004"]
+
+
+@pytest.mark.full
+def test_following_the_advice_leaves_one_task_for_each_heading(running, tmp_path):
+    (path := tmp_path / "plan.md").write_text(TEST_FIRST)
+    assert "--by-heading" in running.run("import", str(path), "--in-order").stderr
+    advice = running.run("import", str(path), "--in-order", "--by-heading").stderr
+    running.ok(*advice.rpartition(": mesh ")[2].split())
+    assert [task["title"] for task in running.ok("ready")] == ["Task 1: Totals"]
+
+    path.write_text(TEST_FIRST.replace("[ ] **Step 2", "[x] **Step 2"))
+    assert running.ok("import", str(path))["created"] == 0
+    assert [task["title"] for task in running.ok("ready")] == ["Task 2: Rates"]

@@ -20,7 +20,12 @@ _JSON_READERS = {"github": read_github, "trello": read_trello, "task-master": re
 
 
 def read_list(
-    data: bytes, name: str, format_: str | None = None, *, in_order: bool = False
+    data: bytes,
+    name: str,
+    format_: str | None = None,
+    *,
+    in_order: bool = False,
+    by_heading: bool = False,
 ) -> ParsedList:
     """
     Parse a file of tasks to import.
@@ -30,26 +35,34 @@ def read_list(
         name: The file's name, which helps to detect the format.
         format_: `csv`, `markdown`, `github`, `trello` or `task-master`; None to detect it.
         in_order: Read it as a plan.
+        by_heading: Make one task of each heading of that plan.
 
     Raises:
         UsageError: The file is not a list of tasks, or a value is ambiguous.
     """
-    parsed = _read(decoded(data), name, format_, in_order=in_order)
+    parsed = _read(decoded(data), name, format_, in_order=in_order, by_heading=by_heading)
     if in_order:
         put_in_order(parsed.items)
     return parsed
 
 
-def _read(text: str, name: str, format_: str | None, *, in_order: bool) -> ParsedList:
+def _read(
+    text: str, name: str, format_: str | None, *, in_order: bool, by_heading: bool
+) -> ParsedList:
     if not text.strip():
         raise UsageError(f"nothing to import: {name} is empty")
-    if format_ is None and is_export(text):
+    if format_ is None and is_export(text) and not by_heading:
         return read_export(text)
     format_ = format_ or _detect(text, name.lower().rpartition(".")[2])
+    if by_heading and format_ != "markdown":
+        raise UsageError(
+            f"{name} is read as {format_}, which has no headings",
+            hint="leave out --by-heading, or add --format markdown",
+        )
     if format_ == "csv":
         return read_table(text)
     if format_ == "markdown":
-        return read_outline(text, is_plan=in_order)
+        return read_outline(text, is_plan=in_order, by_heading=by_heading)
     return _read_json(text, format_)
 
 

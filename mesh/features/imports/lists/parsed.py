@@ -25,11 +25,13 @@ class ParsedList:
     name: str = ""
     #: Of a Markdown list that is not read as a plan, the tasks that would be criteria; else None.
     likely_criteria: list[str] | None = None
+    #: Why a plan may not run as it was read.
+    doubts: list[str] = field(factory=list)
     _keys: TitleKeys = field(factory=TitleKeys, init=False)
 
-    def add(self, item: Item) -> Item:
+    def add(self, item: Item, *, key_prefix: str = "") -> Item:
         """Append a parsed *item* with a unique id, derived from its title if it has none."""
-        key = self._keys.unique(item.id or title_key(item.title))
+        key = self._keys.unique(item.id or key_prefix + title_key(item.title))
         if item.id and key != item.id:
             item.warnings.append("an earlier row has the same id; imported as a separate item")
         item.id = key

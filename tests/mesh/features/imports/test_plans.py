@@ -7,6 +7,7 @@ from graphlib import TopologicalSorter
 
 import pytest
 
+from mesh.core.errors import UsageError
 from mesh.features.imports.lists import read_list
 
 PLAN = """\
@@ -82,7 +83,8 @@ def test_a_step_that_mentions_criteria_is_no_label():
     assert len(read("- [ ] Verify the acceptance criteria\n  - [ ] a\n- [ ] Acceptance")) == 3
 
 
-def test_any_plan_keeps_all_its_text_and_has_no_cycle():
+@pytest.mark.parametrize("is_by_heading", [False, True])
+def test_any_plan_keeps_all_its_text_and_has_no_cycle(is_by_heading):
     for seed in range(300):
         rng, lines = random.Random(seed), ["- [ ] T100 first"]
         for n in range(101, 125):
@@ -92,10 +94,88 @@ def test_any_plan_keeps_all_its_text_and_has_no_cycle():
             lines += [f"{rng.choice(forms[2:])} Exit criteria"] * (rng.random() < 0.15)
             lines.append(f"{rng.choice(forms)} <{n}>")
         lines[0] += " (depends on T125)" * (seed % 2)
-        items = read("\n".join([*lines, "# End", "- [ ] T125 last"]))
+        text = "\n".join([*lines, "# End", "- [ ] T125 last"])
+        items = read_list(text.encode(), "a.md", in_order=True, by_heading=is_by_heading).items
         kept = repr([(item.title, item.fields) for item in items])
         assert all(f"<{n}>" in kept for n in range(101, 125)), seed
         graph = TopologicalSorter({it.id: [other for _, other in it.links] for it in items})
         for item in items:
             graph.add(item.parent, item.id)
         graph.prepare()
+
+
+CODE = "```python\nimport cart\n\n\n# No heading\n```"
+TEST_FIRST = f"""\
+# Cart
+### Task 1: Totals
+Files: cart.py
+- [x] **Step 1: Write a failing test**
+
+{CODE}
+
+- [ ] **Step 2: Implement it**
+
+Round to five cents.
+- and never up
+
+#### Background
+Coins.
+### Task 2: Rates
+- [ ] Commit
+"""
+
+
+def by_heading(text):
+    items = read_list(text.encode(), "plan.md", in_order=True, by_heading=True).items
+    return [item for item in items if item.kind == "task"]
+
+
+def test_a_step_has_the_text_up_to_the_next_box_or_heading():
+    heading, first, second = (item.fields["description"] for item in read(TEST_FIRST)[1:4])
+    assert heading == "Files: cart.py\n#### Background\nCoins."
+    assert (first, second) == (CODE, "Round to five cents.\n- and never up")
+
+
+@pytest.mark.parametrize("text", [TEST_FIRST, "\ufeff" + TEST_FIRST.replace("\n", "\r\n")])
+def test_a_heading_is_one_task_with_all_its_text(text):
+    first, second = by_heading(text)
+    assert f"### {first.title}\n{first.fields['description']}\n### Task 2" in TEST_FIRST
+    assert (first.fields["status"], second.links) == ("pending", [("blocks", first.id)])
+
+
+@pytest.mark.parametrize(
+    ("text", "statuses"),
+    [
+        ("## A\n- [x] a\n- [-] b\n## B\n- [-] a", {"A": "completed", "B": "cancelled"}),
+        ("## A\n- [x] a\n- [>] b\n## Later\n- [ ] a", {"A": "blocked", "Later": "blocked"}),
+        ("# P\n- [ ] a\n## B\n- [ ] b\n## Out of scope\n- c", {"a": "pending", "B": "pending"}),
+        ("## Task 1\n### Tests\n- [x] a\n### Code\n- [ ] b", {"Task 1": "pending"}),
+        ("# P\n## Task 1\n**Step 1**\n## Success criteria\n- [x] a", {"Task 1": "pending"}),
+        ("## A\nDone when:\n- [x] a", {"A": "completed"}),
+        # ralphex 328: the boxes of an example kept a task open.
+        ("## A\n  ```markdown\n  ## B\n  - [ ] b\n  ```\n- [x] a", {"A": "completed"}),
+        ("## A\n- [x] a\n```markdown\n```sh\n# B\n- [ ] b\n```\n```", {"A": "completed"}),
+        ("## A\n- [x] a\n```text\n```text\n## B\n- [ ] b", {"A": "completed", "B": "pending"}),
+    ],
+)
+def test_which_headings_are_tasks_and_their_states(text, statuses):
+    assert {task.title: task.fields["status"] for task in by_heading(text)} == statuses
+
+
+def test_a_heading_has_the_criteria_of_its_steps():
+    (task,) = by_heading("## A\n- [ ] a\n  - Done when:\n    - [ ] x\n### Exit criteria\n- [ ] y")
+    assert sorted(task.fields["acceptance_criteria"].splitlines()) == ["- x", "- y"]
+
+
+@pytest.mark.parametrize(("text", "name"), [("- [ ] a", "a.md"), ("title\na", "a.csv")])
+def test_a_file_without_headings_of_tasks_is_refused(text, name):
+    with pytest.raises(UsageError):
+        read_list(text.encode(), name, in_order=True, by_heading=True)
+
+
+@pytest.mark.parametrize(
+    ("text", "count"),
+    [(TEST_FIRST, 1), ("## Out of scope\n- Cheques", 1), ("## Task 1\n- [ ] a", 1), (PLAN, 0)],
+)
+def test_a_plan_that_may_not_run_as_it_is_read_causes_a_doubt(text, count):
+    assert len(read_list(text.encode(), "plan.md", in_order=True).doubts) == count
