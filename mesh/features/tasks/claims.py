@@ -36,6 +36,7 @@ from mesh.features.agents.claim_views import (
     is_unresponsive,
     next_step_hint,
     work_view,
+    writer_for,
 )
 from mesh.features.agents.registry import (
     agent_of,
@@ -71,7 +72,6 @@ from mesh.operations.args import (
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.swarm.offers import Choice
-from mesh.worknode.lifecycle.writer import status_write
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.reading import read_fields
@@ -516,8 +516,10 @@ async def release(context: Context, args: ReleaseArgs) -> WorkView:
         and not Caller.of(context).has_made(replica, holder)
     ):
         raise already_claimed_error(context, task_id)
-    free = status_write(task_id, "pending")
-    writes: list[Write] = [free if is_marked else ReleaseTask(task_id, by_right=args["force"])]
+    if is_marked:
+        writes = writer_for(context, task_id).queued()
+    else:
+        writes = [ReleaseTask(task_id, by_right=args["force"])]
     writes += note_writes(context, task_id, args["note"])
     if args["later"]:
         until_ms = context.node.now().wall_ms + 1_000 * parse_duration(args["later"])

@@ -19,7 +19,7 @@ from crdt.cells import SET
 from crdt.classes import define, field, frozen
 from mesh.core.workers import is_job_session
 from mesh.features.agents.assignment import assignees, ownership_filter
-from mesh.features.agents.authority import is_agent, permission_filter
+from mesh.features.agents.authority import is_person, permission_filter
 from mesh.features.agents.claim_views import is_lease_expired
 from mesh.features.policy.gates import is_own_delivery, review_gates
 from mesh.features.policy.plans import Plan, plan_at
@@ -265,7 +265,7 @@ class Eligibility:
         if mark == REVERT and is_unprepared_revert(self.context.node.replica, task_id):
             return Obstacle(WaitReason.ROLE, "is a revert, whose commit a lander makes")
         # A plain command does one kind of work, and would take these for more of the same.
-        if mark is None or self.task_filter.repairs or not is_agent(self.context):
+        if mark is None or self.task_filter.repairs or is_person(self.context):
             return None
         why = f"is a {mark.lstrip('_')}, for people and `mesh work --agent --land`"
         return Obstacle(WaitReason.ROLE, why)
