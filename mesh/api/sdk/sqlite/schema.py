@@ -9,7 +9,7 @@ from __future__ import annotations
 import sqlite3
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +27,8 @@ APPLICATION: Final = 0x6D657368
 FORMAT: Final = 1
 #: How long to wait for other transactions. An estimate: a thousand agents take seconds.
 BUSY_S_MAX: Final = 30.0
+#: Before this version, two connections that write and checkpoint at once can corrupt a WAL file.
+_SAFE_WAL_VERSION: Final = (3, 51, 3)
 
 #: `urgency` is NULL for anything but a task. Dependants wait while `is_open` is set. `holder` is
 #: the active claim, and `result` the claim whose result won. A claim's `fate` says whether it
@@ -101,16 +103,30 @@ class TaskFile:
             raise
 
     def _prepare(self) -> None:
-        if self._stored_format() is None:
+        with self._transaction("BEGIN"):
+            is_new = self._stored_format() is None
+        # On macOS, a plain sync leaves the data in the drive's cache.
+        for pragma in ("synchronous = FULL", "fullfsync = ON", "checkpoint_fullfsync = ON"):
+            self.database.execute(f"PRAGMA {pragma}")
+        self._choose_journal(is_new=is_new)
+        if is_new:
             # Another process may be opening the file concurrently.
-            self.database.execute("PRAGMA journal_mode = WAL")
             with self._transaction("BEGIN IMMEDIATE"):
                 if self._stored_format() is None:
                     for statement in _TABLES.split(";"):
                         self.database.execute(statement)
                     self.database.execute(f"PRAGMA application_id = {APPLICATION}")
                     self.database.execute(f"PRAGMA user_version = {FORMAT}")
-        self.database.execute("PRAGMA synchronous = FULL")
+
+    def _choose_journal(self, *, is_new: bool) -> None:
+        """Use WAL only where several writers are safe with it, and else a rollback journal."""
+        execute = self.database.execute
+        has_wal = execute("PRAGMA journal_mode").fetchone()[0] == "wal"
+        # A file without WAL stays so, since a program with an older SQLite may share it.
+        wants_wal = sqlite3.sqlite_version_info >= _SAFE_WAL_VERSION and (is_new or has_wal)
+        # A file cannot leave WAL mode while it is read-only, or open in another process.
+        with suppress(sqlite3.OperationalError):
+            execute(f"PRAGMA journal_mode = {'WAL' if wants_wal else 'TRUNCATE'}")
 
     def _stored_format(self) -> int | None:
         """

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ import trio
 
 from mesh import Snooze, connect
 from mesh.api.sdk.session import Session
+from mesh.api.sdk.sqlite.schema import TaskFile
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, UsageError
 from tests.mesh.api.sdk.test_connection import EXPECTED, run_four_tasks, served
 
@@ -419,3 +420,30 @@ async def test_best_effort_reports_are_thinned_and_do_not_raise(backend):
         await ben.update(task, set={"status": "pending"})
         await task.report(100)
         assert task.is_lost
+
+
+async def test_a_stream_has_the_events_from_the_start_of_its_block(
+    backend: AbstractAsyncContextManager[Connect],
+) -> None:
+    async with backend as join, join() as mesh:
+        await mesh.done(await mesh.create("earlier"))
+        async with mesh.events(types=["task.completed"]) as events:
+            await mesh.done(await mesh.create("first"))
+            assert (await anext(events)).title == "first"
+
+
+def test_a_file_has_no_wal_with_a_sqlite_that_could_corrupt_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def opened(*version: int) -> closing[TaskFile]:
+        monkeypatch.setattr(sqlite3, "sqlite_version_info", version)
+        return closing(TaskFile(tmp_path / "tasks.db"))
+
+    def settings(file: TaskFile) -> list[object]:
+        names = ("journal_mode", "fullfsync")
+        return [file.database.execute(f"PRAGMA {name}").fetchone()[0] for name in names]
+
+    with opened(3, 51, 3) as first, opened(3, 51, 2) as second:
+        assert settings(first) == settings(second) == ["wal", 1]
+    with opened(3, 51, 2) as first, opened(3, 51, 3) as second:
+        assert settings(first) == settings(second) == ["truncate", 1]
