@@ -33,6 +33,7 @@ from mesh.node.ticket_exchange import ticket_for
 from mesh.replica.transient import is_ephemeral
 from mesh.replica.write.session_grants import REVOKED_HINT
 from mesh.storage.home import Home, default_home
+from mesh.worknode.text import iso
 
 _POLL_S: Final = 0.05
 _GITIGNORE: Final = ".gitignore"
@@ -170,7 +171,7 @@ def join(
     Raises:
         UsageError: The ticket is mistyped, or an argument is invalid.
         Precondition: The home is no member, and the ticket is missing or has expired.
-        Denied: The ticket was refused, or this node has been revoked.
+        Denied: The ticket was refused, or this node has been revoked or has expired.
         Unavailable: The first join reached no member in time. It can be repeated.
         Conflict: The home is in use, or belongs to another mesh.
     """
@@ -263,6 +264,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
         )  # fmt: skip
         async with with_services(opening, serve=True, housekeeping=True) as node:
             await _sync(node, plan.timeout_s, is_new=is_new and bool(ticket))
+            _check_expiry(node, has_ticket=bool(ticket))
             is_new = False
             yield node
     except (Denied, Precondition):
@@ -298,6 +300,19 @@ async def _sync(node: Node, timeout_s: float, *, is_new: bool) -> None:
     await catch_up(node, timeout_s)
     if reason := node.replica.writer.session_grants.revocation_reason():
         raise Denied(reason, hint=REVOKED_HINT)
+
+
+def _check_expiry(node: Node, *, has_ticket: bool) -> None:
+    """Refuse a ticket that cannot renew an expired membership. Without one, reading still works."""
+    ledger = node.replica.entry_store.ledger
+    until_ms = ledger.member_until(node.node_key)
+    if ledger.is_current_root(node.node_key) or not 0 < until_ms <= node.now().wall_ms:
+        return
+    problem = f"the membership of {node.home.path} expired at {iso(until_ms)}"
+    remedy = "a ticket admits only a new node, so join with a new home"
+    if has_ticket:
+        raise Denied(problem, hint=remedy)
+    log_warning(f"{problem}, so it can neither write nor sync; {remedy}")
 
 
 async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:

@@ -11,7 +11,7 @@ import trio
 import mesh
 from mesh.core.errors import Conflict, Denied, Precondition, Unavailable, UsageError
 from mesh.core.sessions import Process
-from mesh.node import first_sync
+from mesh.node import clock, first_sync
 from mesh.node.clock import wall_ms
 from mesh.node.setup import init_mesh, mesh_in
 from mesh.testing import Cluster
@@ -182,7 +182,9 @@ async def test_a_program_that_blocks_its_node_is_warned(tmp_path, caplog):
     assert [record.levelname for record in caplog.records] == ["WARNING"]
 
 
-def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path):
+def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path, monkeypatch):
+    # The founder stops last, and would wait for a peer.
+    monkeypatch.setattr("mesh.api.own_node.CONTACT_S_MAX", 0.1)
     init = partial(mesh.init, home=tmp_path / "hub", listen=LOOPBACK, mdns=False)
     with (first := init()) as hub:
         task = hub.create("job")
@@ -191,3 +193,24 @@ def test_init_founds_a_mesh_once_and_others_join_it(join, tmp_path):
     assert first.recovery_code
     assert second.recovery_code is None
     assert (tmp_path / "hub" / ".gitignore").read_text() == "*\n"
+
+
+def test_a_blocking_stream_has_the_events_from_the_start_of_its_block(hub):
+    with hub.events(types=["task.completed"]) as events:
+        hub.done(hub.create("first"))
+        assert next(events).title == "first"
+
+
+@pytest.mark.full
+def test_an_expired_member_is_told_so(hub, join, tmp_path, monkeypatch, caplog):
+    with join(hub.invite(reusable=True, ephemeral=True)):
+        pass
+    monkeypatch.setattr(clock, "_offset_ms", 25 * 3_600_000)
+    fresh = hub.invite(reusable=True, ephemeral=True)
+    with pytest.raises(Denied), join(fresh, timeout_s=1):
+        pass
+    with join(timeout_s=1) as session:
+        assert [record.levelname for record in caplog.records] == ["WARNING"]
+        assert session.ready() == []
+    with join(fresh, home=tmp_path / "new") as session:
+        assert session.done(session.create("job")).status == "completed"
