@@ -1,4 +1,4 @@
-"""Agents that do not finish until a person raises their hard budget, and the brake."""
+"""Agents that do not finish until a person raises their hard budget; the brake; and a rate."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from random import Random
 
 import trio
 
+from crdt.hlc import milliseconds
 from mesh.core.limits import BEAT_MS
 from mesh.worknode import stops
+from mesh.worknode.gates import checked_task
+from mesh.worknode.task_state import LOST
 from mesh.worknode.text import id_bytes
 
 REQUEST_S, REQUEST_TOKENS = 4, 1_000
@@ -23,6 +26,7 @@ class Limits:
     Attributes:
         limit: The tokens of the hard budget, until it is raised; None without one.
         brake: When the brake is pulled, for how long, and on which machine.
+        rate: The starts and the seconds of a rate on the whole tree; None without one.
         spent: The tokens by the provider's own count.
     """
 
@@ -34,11 +38,19 @@ class Limits:
         self.limit = limit if has_budget and night.options.agent else None
         brake = random.uniform(2, 40), random.choice((3, 15, 40)), random.randrange(2)
         self.brake = brake if has_brake else None
+        has_rate = random.random() < 0.15 and night.faults
+        self.rate = random.choice(((1, 2), (2, 5), (3, 10))) if has_rate else None
+        self._started = set()
         self.spent, self._reached_s, self._is_excused, self._recorded = 0, math.inf, False, {}
 
     async def start(self, nursery):
         night = self.night
         night.faults_left += bool(self.limit) + bool(self.brake)
+        if self.rate:
+            await night.machines[0].host.do(
+                "budget_rate", node="/", rate="{}/{}s".format(*self.rate)
+            )
+            await night.network.agreement()
         if self.limit:
             await night.machines[0].host.do("budget_set", node="/", tokens=self.limit, hard=True)
             await night.network.agreement()
@@ -78,11 +90,30 @@ class Limits:
     async def watch(self, program):
         """Follow a task's program, in any role, for as long as it runs."""
         task, braked_s = program.environment.get("MESH_TASK_ID"), 0
+        if self.rate and "MESH_TASK_TOKEN" in program.environment and program.machine.host.calls:
+            attempt = int(program.environment["MESH_TASK_ATTEMPT"])
+            self._count_start(program.machine.host.calls.node, id_bytes(task), attempt)
         while self.brake and "MESH_TASK_TOKEN" in program.environment and program.is_running:
             braked_s = braked_s + 1 if self.is_braked(program.machine, task) else 0
             if braked_s > BRAKE_S_MAX:
                 self.night.violate("the brake stops every run", task)
             await trio.sleep(1)
+
+    def _count_start(self, node, task, attempt):
+        """Check what holds through every fault: no machine exceeds the rate by itself."""
+        store, (starts_max, period_s) = node.replica.store, self.rate
+        if not checked_task(store, task):
+            self._started.add((node.node_key, task, attempt))
+        claimed_ms = []
+        for author, other, number in self._started:
+            if author == node.node_key:
+                state = store.task_state(other)
+                claim = state.claims[author, number]
+                if state.outcomes[claim.at] != LOST:
+                    claimed_ms.append(milliseconds(claim.hlc))
+        since_ms = max(claimed_ms, default=0) - 1_000 * period_s
+        if (starts := sum(at_ms > since_ms for at_ms in claimed_ms)) > starts_max:
+            self.night.violate("a rate holds", f"{starts} starts in {period_s} s")
 
     async def loop(self, program):
         """Make requests until the budget has been raised."""

@@ -36,3 +36,19 @@ def test_a_budget_stays_hard_beside_a_released_node(tmp_path):
         converge(new, old)
         assert [task["id"] for task in new.ok("ready")] == [own]
         assert "hard" not in new.ok("budget", "set", "/Shop", "--runs", "5")
+
+
+def test_a_released_node_ignores_a_rate_but_its_starts_count(tmp_path):
+    with mixed_mesh(tmp_path, "0.5.0") as (new, old):
+        new.ok("create", "Shop", "--kind", "project")
+        for title in "abc":
+            new.ok("create", title, "--under", "/Shop")
+        new.ok("budget", "rate", "/Shop", "1/1h")
+        converge(new, old)
+        assert old.ok("budget", "show") == []
+        assert [old.ok("ready", "--claim")["title"] for _ in range(2)] == ["a", "b"]
+        converge(new, old)
+        assert new.ok("show", "/Shop")["rates"][0]["used"] == 2
+        assert new.ok("ready") == []
+        new.ok("budget", "rate", "/Shop", "3/1h")
+        assert new.ok("ready", "--claim")["title"] == "c"
