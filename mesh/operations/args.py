@@ -866,6 +866,7 @@ class LoopTakeArgs(TypedDict):
     skills: str | None
     count: int
     until_empty: bool
+    handler: bool
     request: str | None
     seconds: float
     owner: str | None

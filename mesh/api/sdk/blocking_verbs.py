@@ -279,6 +279,10 @@ class BlockingAliases(BlockingVerbs):
         )
         return str(result["ticket"])
 
+    def set_rate(self, node: Named, rate: str | None) -> None:
+        """Limit the starts of tasks below *node* on all machines, as in `100/1m`; None lifts it."""
+        self.ask("budget_rate", node=name_of(node), rate="off" if rate is None else rate)
+
     def create_agent(
         self,
         name: str,

@@ -46,6 +46,15 @@ _REPORT_CHARACTERS_MAX: Final = 500_000
 
 
 @frozen
+class Wanted:
+    """What a loop asks for; *is_served* tells `serve` from `work()`."""
+
+    filters: Mapping[str, Any]
+    until_empty: bool
+    is_served: bool
+
+
+@frozen
 class Claim:
     """A task that was just claimed, with the JSON text of its input if that came with it."""
 
@@ -62,15 +71,13 @@ class PolledQueue:
     _is_listening: bool = False
     _seekers: int = 0
 
-    async def take(
-        self, filters: Mapping[str, Any], _most: int, *, until_empty: bool
-    ) -> list[Claim]:
-        """Wait for tasks and claim them; with *until_empty*, return none if none remain."""
+    async def take(self, wanted: Wanted, _most: int) -> list[Claim]:
+        """Wait for tasks and claim them; with `until_empty`, return none if none remain."""
         self._seekers += 1
         try:
             while True:
                 changed = self._changed
-                if (claims := await self.take_now(filters, until_empty=until_empty)) is not None:
+                if (claims := await self.take_now(wanted)) is not None:
                     return claims
                 was_listening, self._is_listening = self._is_listening, True
                 if not was_listening:
@@ -81,15 +88,13 @@ class PolledQueue:
         finally:
             self._seekers -= 1
 
-    async def take_now(
-        self, filters: Mapping[str, Any], *, until_empty: bool
-    ) -> list[Claim] | None:
+    async def take_now(self, wanted: Wanted) -> list[Claim] | None:
         """Like `take`, but return None instead of waiting."""
-        if (view := await self.session.claim_best(**filters, waits=True)) is not None:
+        if (view := await self.session.claim_best(**wanted.filters, waits=True)) is not None:
             return [Claim(view)]
-        if not until_empty:
+        if not wanted.until_empty:
             return None
-        counts = await self.session.ask("backlog", **filters)
+        counts = await self.session.ask("backlog", **wanted.filters)
         return None if counts["ready"] or counts["claimed"] or counts["later"] else []
 
     async def _listen(self) -> None:
@@ -161,51 +166,48 @@ class NodeQueue:
     #: The filters for which the tasks of an earlier process have been looked for.
     _recovered: set[str] = field(factory=set)
 
-    async def take(
-        self, filters: Mapping[str, Any], most: int, *, until_empty: bool
-    ) -> list[Claim]:
-        """Wait for tasks and claim up to *most*; with *until_empty*, none if none remain."""
+    async def take(self, wanted: Wanted, most: int) -> list[Claim]:
+        """Wait for tasks and claim up to *most*; with `until_empty`, none if none remain."""
         state = self.session.state
         state.begin_work()
-        if self.session.caller.named and repr(filters) not in self._recovered:
-            self._recovered.add(repr(filters))
-            state.start(self._release_strays, filters, None)
+        if self.session.caller.named and repr(wanted) not in self._recovered:
+            self._recovered.add(repr(wanted))
+            state.start(self._release_strays, wanted, None)
         while True:
             try:
-                claims = await self._take(filters, min(most, TAKEN_MAX), until_empty=until_empty)
+                claims = await self._take(wanted, min(most, TAKEN_MAX))
             except Unknown:
                 await anyio.sleep(_JITTER_S)
                 continue
             except BackPressure:
                 claims = None
                 with suppress(BackPressure):
-                    claims = await state.polled.take_now(filters, until_empty=until_empty)
+                    claims = await state.polled.take_now(wanted)
                 if claims is None:
                     await anyio.sleep(POLL_S)
             if claims is not None:
                 return claims
 
-    async def _take(
-        self, filters: Mapping[str, Any], most: int, *, until_empty: bool
-    ) -> list[Claim] | None:
+    async def _take(self, wanted: Wanted, most: int) -> list[Claim] | None:
         session, request = self.session, os.urandom(8).hex()
         try:
             taken = await session.ask(
-                "loop_take", **filters, count=most, until_empty=until_empty, seconds=_WAIT_S,
-                request=request, owner=session.caller.owner,
+                "loop_take", **wanted.filters, count=most, until_empty=wanted.until_empty,
+                handler=wanted.is_served, seconds=_WAIT_S, request=request,
+                owner=session.caller.owner,
             )  # fmt: skip
         except (Unknown, anyio.get_cancelled_exc_class()):
             # The node may have claimed tasks of which this program will never hear.
-            session.state.start(self._release_strays, filters, request)
+            session.state.start(self._release_strays, wanted, request)
             raise
         session.state.claimed.update(view["id"] for view in taken["tasks"])
         claims = [Claim(view, taken["inputs"].get(view["id"])) for view in taken["tasks"]]
         return claims if claims or taken["empty"] else None
 
-    async def _release_strays(self, filters: Mapping[str, Any], request: str | None) -> None:
+    async def _release_strays(self, wanted: Wanted, request: str | None) -> None:
         session = self.session
         with suppress(MeshError):
-            for stray in await repeated(session, "loop_strays", **filters, request=request):
+            for stray in await repeated(session, "loop_strays", **wanted.filters, request=request):
                 if stray["id"] not in session.state.claimed:
                     with suppress(Conflict, Precondition):
                         operation = "worker_abandon" if stray["has_run"] else "release"

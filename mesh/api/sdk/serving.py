@@ -17,6 +17,7 @@ import anyio
 from anyio import to_thread
 from anyio.from_thread import BlockingPortal
 
+from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.work import BlockingTask, ClaimedTask, Origin, Task, Work
 from mesh.core.errors import MeshError, UsageError
 
@@ -104,6 +105,9 @@ class Server:
         finally:
             self._session.state.servers.discard(self)
             self._ended.set()
+        if isinstance(self._error, MeshError):
+            # Nobody may be awaiting a `serve` that runs in the background.
+            log_warning(f"serve has stopped: {self._error.message}")
         if self._error is not None:
             raise self._error
 

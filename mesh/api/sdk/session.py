@@ -164,7 +164,7 @@ class Session(Aliases):
             jobs: How many tasks run at once.
             until_empty: As for `work`.
         """
-        work = self.work(under=under, skills=skills, until_empty=until_empty)
+        work = Work(self, under=under, skills=skills, until_empty=until_empty, is_served=True)
         with TERMINATION.handled():
             await Server(self, work, handler, jobs).run()
 

@@ -277,6 +277,10 @@ class Aliases(Verbs):
         )
         return str(result["ticket"])
 
+    async def set_rate(self, node: Named, rate: str | None) -> None:
+        """Limit the starts of tasks below *node* on all machines, as in `100/1m`; None lifts it."""
+        await self.ask("budget_rate", node=name_of(node), rate="off" if rate is None else rate)
+
     async def create_agent(
         self,
         name: str,

@@ -25,6 +25,7 @@ import anyio
 from mesh.api.sdk.documents import Named, Worknode, joined, name_of
 from mesh.api.sdk.errors import Stopped, Unsupported
 from mesh.api.sdk.helpers import masked, repeated, require_process
+from mesh.api.sdk.queues import Claim, Wanted
 from mesh.api.sdk.values import result_arguments
 from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.workers import ClaimState
@@ -32,7 +33,6 @@ from mesh.operations.arguments import check
 from mesh.operations.specs.programs import SPENT
 
 if TYPE_CHECKING:
-    from mesh.api.sdk.queues import Claim
     from mesh.api.sdk.session import Session
 
 #: How long a program that is being stopped may take to release its task.
@@ -54,6 +54,8 @@ class Snooze(Exception):
     """
 
     def __init__(self, seconds: float = 300, note: str | None = None) -> None:
+        if not math.isfinite(seconds):
+            raise ValueError(f"cannot snooze for {seconds} s")
         super().__init__(f"later, in {seconds:g} s")
         self.seconds = seconds
         self.note = note
@@ -307,9 +309,8 @@ class ClaimedTask(Worknode):
         """Fail the task with *error* as the reason, or defer it if *error* is a `Snooze`."""
         try:
             if snooze := _find(Snooze, error):
-                await self._end(
-                    "release", later=f"{max(1, round(snooze.seconds))}s", note=snooze.note
-                )
+                note = snooze.note and str(snooze.note).encode(errors="replace").decode()
+                await self._end("release", later=f"{max(1, round(snooze.seconds))}s", note=note)
             elif fail := _find(Fail, error):
                 _log.error("task %s failed: %s", self.short, fail.reason)
                 await self._end("fail", reason=_reason(fail.reason), final=not fail.retry)
@@ -319,6 +320,8 @@ class ClaimedTask(Worknode):
         except Conflict:
             # The task's new holder reports its outcome.
             self.is_lost = True
+        except UsageError as refusal:
+            await self._end("fail", reason=_reason(refusal.message))
 
     async def _end(self, operation: str, **arguments: Any) -> None:
         state = self.session.state
@@ -535,10 +538,11 @@ class Work:
         under: Named | None,
         skills: Iterable[str] | None,
         until_empty: bool,
+        is_served: bool = False,
     ) -> None:
         self._session = session
-        self._filters = {"under": name_of(under), "skills": joined(skills)}
-        self._until_empty = until_empty
+        filters = {"under": name_of(under), "skills": joined(skills)}
+        self._wanted = Wanted(filters, until_empty=until_empty, is_served=is_served)
 
     def __aiter__(self) -> Self:
         return self
@@ -551,4 +555,4 @@ class Work:
     async def take(self, most: int) -> list[Claim]:
         """Wait for ready tasks and claim up to *most*; with `until_empty`, none if none remain."""
         queue = await self._session.state.queue()
-        return await queue.take(self._filters, most, until_empty=self._until_empty)
+        return await queue.take(self._wanted, most)

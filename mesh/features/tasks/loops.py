@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple, TypedDict
 import trio
 
 from capability.ids import WorknodeId
+from capability.ops import NS_PLAIN
 from capability.permissions import WRITE
 from crdt.classes import define, field
 from mesh.core.errors import Denied, MeshError, UsageError
@@ -30,11 +31,12 @@ from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import is_hard
 from mesh.features.tasks.attempt_end import perform_all
 from mesh.features.tasks.claim_outcomes import claim_state
-from mesh.features.tasks.eligibility import Eligibility, TaskFilter
+from mesh.features.tasks.eligibility import REPAIR, REVERT, Eligibility, TaskFilter
 from mesh.features.tasks.item_watch import ItemWatch
 from mesh.features.tasks.metering import note_worker
+from mesh.features.tasks.reruns import has_crashed_often
 from mesh.features.tasks.run_stops import stop_reason
-from mesh.features.tasks.worker_queue import claim_several
+from mesh.features.tasks.worker_queue import Loop, claim_several
 from mesh.observe.processes import is_running
 from mesh.operations.args import LoopReportArgs, LoopStraysArgs, LoopTakeArgs, LoopWatchArgs
 from mesh.operations.arguments import check, defaults
@@ -46,6 +48,7 @@ from mesh.operations.specs.programs import REPORT, SPENT
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.gates import lineage
 from mesh.worknode.inputs import input_of
+from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
 from mesh.worknode.text import id_text
 
@@ -114,7 +117,8 @@ async def take(context: Context, args: LoopTakeArgs) -> Taken:
     wanted = defaults(OPERATIONS["worker_claim"].arguments)
     wanted.update({name: value for name, value in args.items() if name in wanted})
     note = partial(context.services.get(_Owners).note, context, _Owner(process, args["request"]))
-    tasks, is_empty = await claim_several(context, wanted, args["count"], note)
+    loop = Loop(note, partial(_suits_a_handler, context) if args["handler"] else None)
+    tasks, is_empty = await claim_several(context, wanted, args["count"], loop)
     if tasks and (mark := loop_writes(node.replica, context.session)):
         with suppress(Denied):
             await context.submit(mark)
@@ -124,6 +128,20 @@ async def take(context: Context, args: LoopTakeArgs) -> Taken:
         if text and len(text) <= _INPUT_CHARACTERS_MAX:
             inputs[task["id"]] = text
     return {"tasks": tasks, "inputs": inputs, "empty": is_empty}
+
+
+def _suits_a_handler(context: Context, task: WorknodeId) -> bool:
+    node, replica = context.node, context.node.replica
+    # Like a plain command, a handler does one kind of work.
+    row, fields = node.tasks.row(task), read_fields(replica, task)
+    if (row and row.is_goal) or any(fields.register(NS_PLAIN, it) for it in (REPAIR, REVERT)):
+        return False
+    if not has_crashed_often(replica, task):
+        return True
+    # A task that kills its process takes the other jobs' tasks with it. Running such tasks one at a
+    # time leaves the blame with the right one.
+    others = {*node.tasks.claims_of(node.node_key), *node.tasks.promised}
+    return not any(has_crashed_often(replica, other) for other in others)
 
 
 async def strays(context: Context, args: LoopStraysArgs) -> list[Stray]:

@@ -61,6 +61,12 @@ def cut_off_writes(context: Context, task_id: WorknodeId, attempt: int) -> list[
     return _record(context, task_id, f"{_CUT_OFF} {attempt}")
 
 
+def has_crashed_often(replica: Replica, task_id: WorknodeId) -> bool:
+    """Whether so many workers have died on a task that a further death may use an attempt."""
+    records = log(replica, task_id, NS_WORK, _LOG)
+    return sum(str(value).startswith(CRASHED) for _, _, value in records) >= RERUNS_MAX[CRASHED]
+
+
 def was_cut_off(replica: Replica, task_id: WorknodeId, attempt: int) -> bool:
     records = log(replica, task_id, NS_WORK, _LOG)
     return any(value == f"{_CUT_OFF} {attempt}" for _, _, value in records)

@@ -19,7 +19,7 @@ import trio
 from attrs import evolve
 
 from capability.ids import WorknodeId, session_id
-from crdt.classes import define, field
+from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.errors import Denied, MeshError, Unavailable, Unknown
 from mesh.core.sessions import is_detected
@@ -106,6 +106,14 @@ class Recalled(TypedDict):
     recalled: int
 
 
+@frozen
+class Loop:
+    """The request of an SDK loop: whom to tell of each task before its claim, and which to take."""
+
+    on_selected: Callable[[WorknodeId], None]
+    accept: Callable[[WorknodeId], bool] | None
+
+
 class _NeedsVoters(Exception):
     """The selected task is exclusive, so its claim may take long."""
 
@@ -137,7 +145,7 @@ class _Waiter:
     deadline_s: float
     may_ask_voters: bool = True
     #: Set for a loop of the SDK, which runs no command.
-    on_selected: Callable[[WorknodeId], None] | None = None
+    loop: Loop | None = None
     _line: trio.StrictFIFOLock | None = None
     #: Holds the turn and the event subscription while this waiter is first in line.
     _turn: ExitStack = field(factory=ExitStack)
@@ -146,9 +154,13 @@ class _Waiter:
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
     _selected: list[WorknodeId] = field(factory=list)
 
+    def task_filter(self) -> TaskFilter:
+        return evolve(TaskFilter.of(self.args), accept=self.loop.accept if self.loop else None)
+
     async def run(self) -> WorkerClaim:
-        task_filter = TaskFilter.of(self.args)
-        key = repr([value for name, value in self.args.items() if name != "seconds"])
+        task_filter = self.task_filter()
+        values = [value for name, value in self.args.items() if name != "seconds"]
+        key = repr([*values, self.loop is None, task_filter.accept is None])
         line = self._line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         self.queue.waiters.add(self)
         try:
@@ -180,7 +192,7 @@ class _Waiter:
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
             self._selected.clear()
-            wanted = evolve(task_filter, accept=self._accept(), remembers=True)
+            wanted = evolve(task_filter, accept=self._accept(task_filter), remembers=True)
             node.services.get(Jobs).note(self.context.session, wanted)
             try:
                 view = await claim_best(
@@ -208,7 +220,7 @@ class _Waiter:
                     return None
                 if await _fail_if_taken_too_often(self.context, view):
                     continue
-                if self.on_selected is not None:
+                if self.loop is not None:
                     return {"task": view, "empty": False}
                 return _claimed(self.context, view)
 
@@ -230,18 +242,21 @@ class _Waiter:
             for waiter in others:
                 waiter._sleep.cancel()  # noqa: SLF001 - of the same class
 
-    def _accept(self) -> Callable[[WorknodeId], bool]:
+    def _accept(self, task_filter: TaskFilter) -> Callable[[WorknodeId], bool]:
         self.queue.expire()
         skipped = set(map(id_bytes, self.args["skip"]))
         withheld, running = self.queue.withheld, self.context.services.get(RunningCommands).by_task
-        return lambda task: task not in skipped and task not in withheld and task not in running
+        accept = task_filter.accept or (lambda _: True)
+        return lambda task: (
+            task not in skipped and task not in withheld and task not in running and accept(task)
+        )
 
     def _on_selected(self, task: WorknodeId) -> None:
         if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
             raise _NeedsVoters
         self._selected.append(task)
-        if self.on_selected is not None:
-            self.on_selected(task)
+        if self.loop is not None:
+            self.loop.on_selected(task)
         self._events = None
         self._turn.close()
 
@@ -359,7 +374,7 @@ def _deadline_s(context: Context, args: WorkerClaimArgs) -> float:
 
 
 async def claim_several(
-    context: Context, args: WorkerClaimArgs, most: int, on_selected: Callable[[WorknodeId], None]
+    context: Context, args: WorkerClaimArgs, most: int, loop: Loop
 ) -> tuple[list[WorkView], bool]:
     """
     Wait in line for one task, and claim up to *most*. Also return whether no work remains.
@@ -371,10 +386,10 @@ async def claim_several(
 
     async def claim_another() -> None:
         nonlocal is_dry
-        waiter = _Waiter(context, args, queue, 0, may_ask_voters=False, on_selected=on_selected)
+        waiter = _Waiter(context, args, queue, 0, may_ask_voters=False, loop=loop)
         # The caller's next request meets an error again.
         with suppress(MeshError, _NeedsVoters):
-            claimed = None if is_dry else await waiter.claim(TaskFilter.of(args))
+            claimed = None if is_dry else await waiter.claim(waiter.task_filter())
             if claimed is not None and claimed["task"] is not None:
                 tasks.append(claimed["task"])
                 # The first may have lost its task, and must not wait while these are held.
@@ -384,12 +399,14 @@ async def claim_several(
 
     def start_others(task: WorknodeId) -> None:
         nonlocal unstarted
-        on_selected(task)
+        loop.on_selected(task)
         for _ in range(unstarted):
             nursery.start_soon(claim_another)
         unstarted = 0
 
-    first = _Waiter(context, args, queue, _deadline_s(context, args), on_selected=start_others)
+    first = _Waiter(
+        context, args, queue, _deadline_s(context, args), loop=Loop(start_others, loop.accept)
+    )
     async with trio.open_nursery() as nursery:
         try:
             claimed = await first.run()

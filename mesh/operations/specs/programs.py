@@ -46,6 +46,7 @@ FAMILY: Final = Family(
                     "count", "int", default=1, least=1, most=TAKEN_MAX, help="The most to claim."
                 ),
                 Argument("until_empty", "flag", default=False, help="As for `worker_claim`."),
+                Argument("handler", "flag", default=False, help="Choose tasks as `serve` does."),
                 Argument("request", bytes_max=64, help="A name for this call; see `loop_strays`."),
                 _SECONDS,
                 _OWNER,

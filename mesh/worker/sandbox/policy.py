@@ -21,7 +21,8 @@ from mesh.worker.sandbox.toolchains import CERTIFICATES, VARIABLES
 _VARIABLES: Final = (
     *("PATH", "HOME", "USER", "LOGNAME", "SHELL", "TERM", "TZ", "CI", "NO_COLOR"),
     *("LANG", "LANGUAGE", "LC_*", "GIT_AUTHOR_*", "GIT_COMMITTER_*"),
-    *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", *CERTIFICATES, *VARIABLES),
+    *("MESH_SESSION", "MESH_TASK_*", "MESH_ROLE", "MESH_MODEL", "MESH_INPUT_FILE"),
+    *(*CERTIFICATES, *VARIABLES),
 )
 #: The worker pushes and talks to the forge. No setting passes these on.
 WITHHELD: Final = (*TOKEN_VARIABLES, "SSH_AUTH_SOCK")
