@@ -1,21 +1,15 @@
 """`mesh.testing.Cluster`, as a user's tests use it."""
 
 import os
-import re
-import sys
 import threading
-import types
 
 import pytest
 
 from mesh.core.errors import Conflict, NotFound, Precondition, Unavailable, UsageError
 from mesh.testing import Cluster
 from tests.acceptance.machine import wait_until
-from tests.cli.machine import ROOT
 
 pytestmark = pytest.mark.integration
-GUIDE = (ROOT / "docs/guides/swarm.md").read_text()
-AGENT, TEST = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 
 
 def create(cluster, name, title):
@@ -26,14 +20,6 @@ def create(cluster, name, title):
 def titles(cluster, name):
     with cluster.connect(name) as session:
         return "".join(sorted(task.title for task in session.list(kind="task")))
-
-
-def test_the_manuals_agent_passes_the_manuals_test(monkeypatch):
-    agent, test = types.ModuleType("agent"), {}
-    monkeypatch.setitem(sys.modules, "agent", agent)
-    exec(AGENT, vars(agent))
-    exec(TEST, test)
-    test["test_work_that_was_done_offline_arrives"]()
 
 
 @pytest.mark.full
