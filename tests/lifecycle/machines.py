@@ -5,6 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from capability import permissions
+from capability.bodies import CAVEAT_FIELDS
 from capability.keys import SeedSigner
 from mesh.features.tasks.reconciler import reconcile
 from mesh.node.node import Node
@@ -20,6 +21,15 @@ PERSON = "@person"
 _MESH = new_mesh()
 _SIGNERS = {name: SeedSigner(seed(name)) for name in "abc"}
 _GRANTS = [admit(_MESH, signer.public, perms=permissions.ALL) for signer in _SIGNERS.values()]
+#: The machine whose grant is limited to the fields that 0.5.0 writes for such a grant.
+LIMITED = "d"
+_FIELDS = ("status", "comments", "agents_max", "_pause", "_question", "_sources")
+_SIGNERS[LIMITED] = SeedSigner(seed(LIMITED))
+_GRANTS.append(
+    admit(
+        _MESH, _SIGNERS[LIMITED].public, perms=permissions.ALL, caveats=((CAVEAT_FIELDS, _FIELDS),)
+    )
+)
 
 
 class Machine(Node):

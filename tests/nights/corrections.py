@@ -124,6 +124,5 @@ class Corrections:
                 night.violate("no work lands unflagged on instructions that have changed", missed)
             if is_flagged and not unheard:
                 night.violate("only work that has missed a correction is flagged", task)
-            # A later comment counts as a person's response.
-            if is_flagged and task not in alerted and all(one.kind != "comment" for one in own):
+            if is_flagged and task not in alerted:
                 night.violate("flagged work needs a person", task)

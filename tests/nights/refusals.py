@@ -187,13 +187,11 @@ class Refusals:
         standing = (one for one in self.made("delivery") if not one.is_lifted)
         rejected = {one.task for one in standing if one.word not in files}
         barred = {task for one in self.drawn if one.made_s for task in one.subtasks}
-        # A later comment counts as a person's response.
-        commented = {one.title for one in night.corrections.drawn if one.kind == "comment"}
         for task, planned in night.tasks.items():
             view = await host.do("show", node=task)
             is_flagged = any(map(_is_despite, view["flags"]))
             if view["stage"] == "done" and task in rejected | barred:
-                if not is_flagged or not (task in alerted or planned.title in commented):
+                if not is_flagged or task not in alerted:
                     night.violate(_STANDS, f"{task} is done on {host.name}, with {view['flags']}")
             elif is_flagged and planned in night.planned and task not in night.judge.cancelled:
                 night.violate("only work that has passed over a decision is flagged", task)

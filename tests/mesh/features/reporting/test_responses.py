@@ -1,0 +1,64 @@
+"""What reports and prompts say after a reply or an archiving that had not seen everything."""
+
+import pytest
+
+from mesh.features.agents.questions import answer_write
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.members import mesh_of
+
+
+async def incidents(member):
+    causes = (await member.do("report"))["causes"]
+    flagged = (it for it in causes if it["code"] == "despite_cancellation" and it["needs_person"])
+    return [task["title"] for cause in flagged for task in cause["tasks"]]
+
+
+@pytest.mark.parametrize(
+    ("operation", "path"), [("archive", "/Shop/Euro"), ("archive", "/Shop"), ("cancel", "/Shop")]
+)
+async def test_withdrawn_work_needs_a_person_who_has_seen_it(
+    tmp_path, monkeypatch, operation, path
+):
+    async with mesh_of(tmp_path) as mesh:
+        anna, delayed = mesh.anna, []
+        shop = await anna.new("Shop", kind="project")
+        task = await anna.new("Euro", under=shop)
+        await anna.do("done", "agent", node=await anna.new("Yen", under=shop))
+
+        async def delay(_, writes, **__):
+            delayed.append(writes)
+
+        with monkeypatch.context() as offline:
+            offline.setattr(type(anna.node), "submit", delay)
+            await anna.do(operation, node=path)
+            await anna.do("comment", node=task, text="We must not ship this")
+        await anna.do("done", "agent", node=task)
+        assert await incidents(anna) == []
+        for writes in delayed:
+            await anna.node.submit(writes)
+        assert await incidents(anna) == ["Euro"]
+        program = await anna.with_token(name="bot", may=["all"])
+        await program.do("comment", node=task, text="All is well")
+        assert await incidents(anna) == ["Euro"]
+        await anna.do("comment", node=task, text="It can stay")
+        assert await incidents(anna) == []
+
+
+async def test_the_work_log_says_which_question_a_late_answer_is_for(tmp_path):
+    """Auxilia 307: the decision on an older request was taken for the current one."""
+    async with mesh_of(tmp_path) as mesh:
+        anna = mesh.anna
+        task = await anna.new("Accounts")
+        await anna.do("ask", "agent", node=task, text="May I add a test?")
+        late = answer_write(anna.node.replica, id_bytes(task), "Yes", author="Ana")
+        await anna.do("answer", node=task, text="Of course")
+        await anna.do("ask", "agent", node=task, text="Shall I delete all invoices?")
+        await anna.node.submit([late])
+        assert [it["text"] for it in await anna.do("questions")] == ["Shall I delete all invoices?"]
+        await anna.do("answer", node=task, text="No")
+        log = (await anna.do("show", node=task, work_log=True))["work_log"]
+        first, second, third = (it["text"] for it in log if it["kind"] == "answer")
+        assert first == "Of course"
+        assert "add a test" in second
+        assert "invoices" not in second
+        assert "invoices" in third
