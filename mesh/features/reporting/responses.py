@@ -51,10 +51,17 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
                 if permission_filter(context, ARCHIVE | COMMENT | WRITE)(item):
                     records += _archiving(context, item)
             case SetRegister(node=item) if (write.ns, write.name) == STATUS:
-                is_cancelled = write.value == CANCELLED and stops.shows_in_status(store, item)
-                if is_cancelled and permission_filter(context, WRITE)(item):
-                    records += withdrawals.note_writes(store, item, withdrawals.CANCELLED)
+                if write.value == CANCELLED and stops.shows_in_status(store, item):
+                    records += _cancellation(context, item)
     return () if records and is_restricted_to_fields(context) else list(dict.fromkeys(records))
+
+
+def _cancellation(context: Context, project: WorknodeId) -> list[Write]:
+    # The resume of a cancelled project writes that status again, and decides nothing by it.
+    is_news = stops.Cancelled() not in context.node.tasks.stops(project)
+    if not is_news or not permission_filter(context, WRITE)(project):
+        return []
+    return withdrawals.note_writes(context.node.replica.store, project, withdrawals.CANCELLED)
 
 
 def _archiving(context: Context, item: WorknodeId) -> list[Write]:
