@@ -18,6 +18,7 @@ _TASKS_SHOWN: Final = 20
 _LANDINGS: Final = {
     "checked": "landed and checked",
     "changed_tests": "checked with changed tests",
+    "changed_checks": "checked with a changed check",
     "unchecked": "landed without a check",
     "no_changes": "without changes",
     "found": "found on the target unchecked",
@@ -139,9 +140,9 @@ def _contributions(rows: list[dict[str, Any]]) -> list[str]:
 
 def landing_counts(data: dict[str, Any]) -> str:
     """Return how a period's tasks landed, in parentheses; nothing if none did."""
-    landings, changed = data.get("landings", {}), data.get("changed_tests", 0)
-    counts = {"checked": 0, "changed_tests": changed, **landings}
-    counts["checked"] -= changed
+    changed = {key: data.get(key, 0) for key in ("changed_tests", "changed_checks")}
+    counts = {"checked": 0, **changed, **data.get("landings", {})}
+    counts["checked"] -= sum(changed.values())
     text = ", ".join(f"{n} {_LANDINGS.get(status, status)}" for status, n in counts.items() if n)
     return text and f" ({'of the latest: ' if data['is_partial'] else ''}{text})"
 

@@ -20,6 +20,22 @@ class OldTests(TypedDict):
     reason: str | None
 
 
+class OldCheck(TypedDict):
+    """
+    What a lander found of the `files` that define the check, and that a task changed.
+
+    Attributes:
+        outcome: `passed` or `failed` on the new code, or `unchecked` if it could not be run.
+        probe: The source file whose emptying only the old check notices, if that is the failure.
+        reason: Why that failure needs no person any more.
+    """
+
+    outcome: str
+    files: list[str]
+    probe: str | None
+    reason: str | None
+
+
 def differences(check: str | None, *, worker: str | None, project: str | None) -> list[str]:
     """Return a phrase with both commands for each one that *check* differs from but for spacing."""
     own = f"checks with `{check}`" if check else "has no check"

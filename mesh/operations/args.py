@@ -199,6 +199,7 @@ class ChangeRecordArgs(TypedDict):
     base: str
     bases: tuple[str, ...]
     commit: str
+    failed_check: bool
     tests: tuple[str, ...]
     patch: str | None
     notes: str | None
@@ -718,6 +719,8 @@ class LandingReceiptArgs(TypedDict):
     flaky: bool
     check_files: tuple[str, ...]
     old_tests: tuple[tuple[str, Any], ...]
+    old_check: tuple[tuple[str, Any], ...]
+    skip_files: tuple[str, ...]
     upload: tuple[tuple[str, Any], ...]
 
 
@@ -725,6 +728,7 @@ class LandingRejectArgs(TypedDict):
     node: str
     commit: str | None
     reason: str
+    failed_check: bool
     cause: Literal["check", "conflict", "stale", "review", "refused"]
     files: tuple[str, ...]
 

@@ -20,10 +20,11 @@ _POLL_S: Final = 1.0
 DISPENSABLE: Final = {
     "usage_record": ("priced_tokens", "overage"),
     "change_begin": ("command",),
-    "change_record": ("tests", "patch"),
+    "change_record": ("failed_check", "tests", "patch"),
     "gate_verdict": ("tests_reason",),
     "landing_queue": ("limit",),
-    "landing_receipt": ("old_tests", "project_check"),
+    "landing_receipt": ("old_check", "skip_files", "old_tests", "project_check"),
+    "landing_reject": ("failed_check",),
     "landing_target_record": ("circumstances",),
 }
 

@@ -22,6 +22,8 @@ from mesh.core.errors import UsageError
 from mesh.storage.errors import HomeMissing
 from mesh.worker import outside
 from mesh.worker.agents.driver import AGENTS, PROFILES
+from mesh.worker.git.committed_files import Files
+from mesh.worker.git.parts import patterns_of_tests
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
 from mesh.worker.git.repository import WORKTREES, Repository
 from mesh.worker.programs import find_program
@@ -32,9 +34,7 @@ from mesh.worker.project.file import ENTRIES_MAX, PATH, Values, literal, parse, 
 from mesh.worker.project.setting import Value
 from mesh.worker.project.table import SETTINGS
 from mesh.worker.setup import dropped, omissions
-from mesh.worker.setup.files import Files
 from mesh.worker.setup.omissions import Omission, Rank, Reason
-from mesh.worker.setup.parts import patterns_of_tests
 from mesh.worker.setup.proposal import without_covered_hosts
 from mesh.worker.setup.server import Target, find_protection, find_remote, find_target
 from mesh.worker.setup.source import Source, choose_file

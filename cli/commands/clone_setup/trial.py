@@ -31,6 +31,7 @@ from mesh.worker.confinement import Seat
 from mesh.worker.connection import Connection
 from mesh.worker.forge.settings import withhold_tokens
 from mesh.worker.git import copies, local_files, preflight
+from mesh.worker.git.committed_files import Files
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.remote import DEFAULT_REMOTE, VIA_MESH
 from mesh.worker.git.repository import Repository
@@ -48,7 +49,6 @@ from mesh.worker.sandbox.versions import differences
 from mesh.worker.setup import by_products, diagnosis
 from mesh.worker.setup.ci import read_ci
 from mesh.worker.setup.draft import DRAFT_S_MAX
-from mesh.worker.setup.files import Files
 from mesh.worker.setup.login import try_agent
 from mesh.worker.setup.omissions import Reason
 from mesh.worker.setup.server import Target, find_protection, find_target

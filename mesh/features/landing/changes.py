@@ -13,6 +13,7 @@ from mesh.core.branches import branch_of
 from mesh.core.errors import Conflict
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import Caller
+from mesh.features.landing.failed_checks import failure_writes
 from mesh.features.landing.pull_request_stacks import Place, Stacks
 from mesh.features.landing.pull_requests import PullRequestRecord, record_of
 from mesh.features.landing.records import (
@@ -248,5 +249,6 @@ async def record(context: Context, args: ChangeRecordArgs) -> Change:
     evidence = {"tests": list(args["tests"]), "patch": args["patch"]}
     stored = {**change, **{key: value for key, value in evidence.items() if value}}
     write = SetRegister(task_id, NS_PLAIN, CHANGE, from_json(stored))
-    await context.submit([write, *notes_writes(context, task_id, claim, args["notes"])])
+    failed = failure_writes(replica, task_id, change["commit"]) if args["failed_check"] else []
+    await context.submit([write, *failed, *notes_writes(context, task_id, claim, args["notes"])])
     return change

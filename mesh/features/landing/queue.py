@@ -22,8 +22,9 @@ from mesh.features.agents.claim_views import (
     work_view,
     writer_for,
 )
-from mesh.features.landing import corrections, presence, role, stops
+from mesh.features.landing import changed_checks, corrections, presence, role, stops
 from mesh.features.landing.delivered import DeliveredChange, delivered_change
+from mesh.features.landing.failed_checks import failed_commit, failure_writes
 from mesh.features.landing.pull_request_stacks import Lower, Stacks
 from mesh.features.landing.pull_requests import is_empty, is_proposed, record_of
 from mesh.features.landing.queue_index import Lane, QueueIndex, lane_of
@@ -82,6 +83,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
             task concurrently.
         check: The check of its worker, if that is known.
         tests: As in `expected_tests`; `tests_reason` is from a reviewer who saw them fail.
+        failed_commit: The first commit with which the task has failed the check.
         lander: Who has claimed it; `is_held` means that this is not the caller.
         is_repair: It is meant to make a failing target pass.
         receipts: The commits for which landers have written a receipt.
@@ -96,6 +98,7 @@ class QueuedDelivery(WorknodeRef, DeliveredChange):
     protect: list[str]
     tests: list[str]
     tests_reason: str | None
+    failed_commit: str | None
     is_held: bool
     lander: str | None
     is_repair: bool
@@ -191,6 +194,7 @@ def _queued(context: Context, task_id: WorknodeId) -> QueuedDelivery:
         "protect": target["protect"],
         "tests": expected_tests(replica, task_id, delivery.commit),
         "tests_reason": delivery.tests_reason,
+        "failed_commit": failed_commit(replica, task_id),
         "is_held": claim is not None and not Caller.of(context).has_made(replica, claim),
         "lander": None if claim is None else holder_name(context, claim),
         **delivered_change(context, task_id, delivery),
@@ -239,6 +243,8 @@ async def receipt(context: Context, args: LandingReceiptArgs) -> WorkView:
         await claim_delivery(context, task_id)
         require_claim_not_lost(context, task_id)
         await context.submit([receipt_write(context, task_id, args)])
+        has_failed = dict(args["old_check"]).get("outcome") == "failed"
+        await changed_checks.note_receipt(context, task_id, has_failed=has_failed)
         return work_view(context, task_id)
 
 
@@ -289,7 +295,9 @@ async def reject(context: Context, args: LandingRejectArgs) -> WorkView:
     # A commit that cannot be published returns at once, also from review.
     if not (cause == "refused" and delivery and delivery.document.get("commit") == args["commit"]):
         _require_landing(context, task_id, args["commit"])
-    await return_delivery(context, task_id, cause, reason, args["files"])
+    failed = args["commit"] if args["failed_check"] else None
+    noted = failure_writes(context.node.replica, task_id, failed)
+    await return_delivery(context, task_id, cause, reason, args["files"], *noted)
     return work_view(context, task_id)
 
 

@@ -14,7 +14,7 @@ from typing import Final, TypedDict
 from capability.ids import WorknodeId
 from capability.ops import NS_WORK
 from crdt.hlc import milliseconds
-from mesh.core.checks import OldTests
+from mesh.core.checks import OldCheck, OldTests
 from mesh.core.writes import Append, Write
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.landing.records import (
@@ -57,6 +57,8 @@ class Receipt(TypedDict):
         flaky: The check failed once on this tree before it passed.
         check_files: The files that define the check and that the task changed.
         old_tests: None if the task left existing tests alone, or its lander did not look.
+        old_check: The same for the files that define the check.
+        skip_files: The files in which the task added a skip after it had failed the check.
     """
 
     commit: str
@@ -69,6 +71,8 @@ class Receipt(TypedDict):
     flaky: bool
     check_files: list[str]
     old_tests: OldTests | None
+    old_check: OldCheck | None
+    skip_files: list[str]
     approvals: list[Approval]
     by: str
     node_id: str
@@ -104,7 +108,9 @@ def receipt_write(context: Context, task_id: WorknodeId, args: LandingReceiptArg
         "flaky": args["flaky"],
         "check_files": [name[-200:] for name in args["check_files"][:FILES_MAX]],
         "old_tests": _old_tests(dict(args["old_tests"])),
-        "approvals": {kind: it.data.get("by") for kind, it in delivery.approvals.items()},
+        "old_check": _old_check(dict(args["old_check"])),
+        "skip_files": [name[-200:] for name in args["skip_files"][:FILES_MAX]],
+        "approvals": {kind: it.by for kind, it in delivery.approvals.items()},
         "by": caller_name(context),
     }
     return Append(task_id, NS_WORK, _LOG, from_json({k: v for k, v in receipt.items() if v}))
@@ -117,6 +123,14 @@ def _old_tests(stored: Json) -> OldTests | None:
     return OldTests(
         outcome=outcome, files=files, removed=removed, reason=text_in(stored.get("reason"))
     )
+
+
+def _old_check(stored: Json) -> OldCheck | None:
+    if not isinstance(stored, dict) or (outcome := text_in(stored.get("outcome"))) is None:
+        return None
+    probe, reason = text_in(stored.get("probe")), text_in(stored.get("reason"))
+    files = texts_in(stored.get("files"))[:FILES_MAX]
+    return OldCheck(outcome=outcome, files=files, probe=probe, reason=reason)
 
 
 def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
@@ -146,6 +160,8 @@ def receipts_of(replica: Replica, task_id: WorknodeId) -> list[Receipt]:
                 "flaky": stored.get("flaky") is True,
                 "check_files": texts_in(stored.get("check_files")),
                 "old_tests": _old_tests(stored.get("old_tests")),
+                "old_check": _old_check(stored.get("old_check")),
+                "skip_files": texts_in(stored.get("skip_files")),
                 "approvals": [
                     {"kind": kind, "by": str(by)}
                     for kind, by in (approvals.items() if isinstance(approvals, dict) else ())

@@ -20,7 +20,7 @@ from mesh.features.reporting.outcomes import (
     DeliveryOutcome,
     Flag,
     LandingView,
-    has_changed_tests,
+    changed_part,
     outcome_of,
 )
 from mesh.features.reporting.remarks import Remarks, assumed_in_plans, remarks_on
@@ -93,8 +93,9 @@ class Account(TypedDict):
     What became of the deliveries of a period.
 
     `landings` counts the completed tasks by `LandingStatus`. If `is_partial`, there were too many
-    tasks, and only the latest are covered. `changed_tests` is how many of the checked ones fail the
-    old tests. `finished_work` has the latest tasks, and earlier ones with assumptions or notes.
+    tasks, and only the latest are covered. Of the checked ones, `changed_checks` fail the old
+    check, and `changed_tests` only the old tests. `finished_work` has the latest tasks, and earlier
+    ones with assumptions or notes.
     """
 
     landings: dict[str, int]
@@ -105,6 +106,7 @@ class Account(TypedDict):
     open_goals: list[OpenGoal]
     finished_work: list[DoneTask]
     changed_tests: int
+    changed_checks: int
     is_partial: bool
     #: As they stand now, whatever the period.
     hard_budgets: list[BudgetView]
@@ -129,16 +131,14 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         (done if is_counted else rest).append((own.ended_ms, root))
     open_goals = list(filter(inside(node.replica.store, root), node.tasks.goals()))
     goals, reverted = _goals(node.replica, open_goals), list[RevertedTask]()
-    work, changed_tests = list[DoneTask](), 0
+    work, changed = list[DoneTask](), Counter[str | None]()
     for ended_ms, task in done:
         reverted += _reverted_by(context, task)
         goals += _goals(node.replica, [task])
         outcome = outcome_of(node.replica, task)
         if outcome["landing"] is not None:
             statuses[outcome["landing"]["status"]] += 1
-            changed_tests += has_changed_tests(
-                outcome["landing"]["status"], outcome["landing"]["receipt"]
-            )
+            changed[changed_part(outcome["landing"]["status"], outcome["landing"]["receipt"])] += 1
         if len(work) < REMARKS_MAX and not (
             outcome["judgement"] or checked_task(node.replica.store, task)
         ):
@@ -166,7 +166,8 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
             for at, it in enumerate(work)
             if at < LISTED_MAX or it["assumed"] or it["review_notes"]
         ],
-        "changed_tests": changed_tests,
+        "changed_tests": changed["tests"],
+        "changed_checks": changed["check"],
         "hard_budgets": hard_budgets_around(context, root),
         "is_partial": max(count, others) > READ_MAX,
     }

@@ -41,6 +41,7 @@ _INCIDENTS: Final = {
     "despite_rejection": "finished or landed despite a person's rejection",
     "despite_reopening": "finished or landed without knowing of a reopening",
     "check_failed": "pushed without a lander, and failed the check afterwards",
+    "old_check_failed": "checked with a changed check, which passes what the old one fails",
     "tests_unreviewed": "checked with changed tests, and no reviewer saw the old ones fail",
     "instructions_changed": "instructions changed: finished without a person's correction",
     "left_out": "left out: landed without commits on its branch, or notes on an approval",

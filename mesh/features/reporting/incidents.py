@@ -2,7 +2,8 @@
 Incidents: work that is on its target and should not be.
 
 No state ends one. It counts as handled after a few days, or once a person who has seen it comments
-on the task or archives it, which `responses` records.
+on the task or archives it, which `responses` records. A changed check affects all later work, so
+it does not expire.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from capability.ops import NS_COMMENT
 from crdt.classes import define, field
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for, index_of
+from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
@@ -43,6 +45,7 @@ _CODES: Final = frozenset(
         "despite_rejection",
         "despite_reopening",
         "check_failed",
+        changed_checks.CODE,
         "tests_unreviewed",
         "instructions_changed",
         "left_out",
@@ -100,7 +103,14 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
             await slices.next()
             await node.settled()
         known.flags = flags
-    return [(task, flag) for (task, *_), found in known.flags.items() for flag in found]
+    recent = [(task, flag) for (task, *_), found in known.flags.items() for flag in found]
+    lasting = (
+        (task, flag)
+        for task in changed_checks.unanswered(node.replica)
+        for flag in _flags(node.replica, task)
+        if flag["code"] == changed_checks.CODE
+    )
+    return recent + [incident for incident in lasting if incident not in recent]
 
 
 def unhandled(replica: Replica, task: WorknodeId) -> list[Flag]:
@@ -121,7 +131,8 @@ def incident_names(node: Node, task: WorknodeId) -> list[str]:
     """Return what a response names: the codes of a task's incidents, and what has led to them."""
     row = node.tasks.row(task)
     is_recent = row is not None and row.ended_ms >= node.now().wall_ms - INCIDENT_MS
-    events = _events(node.replica, task) if is_recent else []
+    is_listed = is_recent or task in changed_checks.unanswered(node.replica)
+    events = _events(node.replica, task) if is_listed else []
     codes = {flag["code"] for flag in _flags(node.replica, task)} if events else set()
     return sorted({*codes, *(f"{hlc:x}" for hlc in events)}) if codes else []
 

@@ -8,6 +8,7 @@ from typing import Literal, TypedDict, assert_never
 from capability.ids import WorknodeId
 from mesh.core.checks import differences
 from mesh.features.agents.usage import runs_of
+from mesh.features.landing import changed_checks
 from mesh.features.landing.corrections import missed_corrections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
@@ -25,6 +26,7 @@ from mesh.features.tasks.reruns import was_cut_off
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
+from mesh.worknode.names import short_id
 from mesh.worknode.task_state import is_ok
 from mesh.worknode.withdrawals import missed_archivings, missed_cancellations
 
@@ -49,6 +51,9 @@ class Flag(TypedDict):
         "check_failed",
         "check_changed",
         "check_differs",
+        "old_check_failed",
+        "after_changed_check",
+        "skip_added",
         "tests_changed",
         "tests_unreviewed",
         "tests_removed",
@@ -104,23 +109,31 @@ def outcome_of(replica: Replica, task_id: WorknodeId) -> DeliveryOutcome:
     flags = [
         *_decision_flags(replica, task_id),
         *_landing_flags(replica, task_id, receipt),
+        *_old_check_flags(replica, task_id, landing["merged"], receipt),
         *_test_flags(replica, task_id, landing["merged"], receipt),
         *_run_flags(replica, task_id),
     ]
     return {"landing": view, "flags": flags, "pull_request": pull, "judgement": judged}
 
 
-def has_changed_tests(status: LandingStatus, receipt: Receipt | None) -> bool:
-    """Whether a landing is checked, but fails the old tests."""
-    old = receipt["old_tests"] if receipt and status is LandingStatus.CHECKED else None
-    return old is not None and old["outcome"] == "failed"
+def changed_part(
+    status: LandingStatus, receipt: Receipt | None
+) -> Literal["check", "tests"] | None:
+    """Return what a checked landing had to change in order to pass. The check is the graver."""
+    if receipt is None or status is not LandingStatus.CHECKED:
+        return None
+    if receipt["old_check"] and receipt["old_check"]["outcome"] == "failed":
+        return "check"
+    if receipt["old_tests"] and receipt["old_tests"]["outcome"] == "failed":
+        return "tests"
+    return None
 
 
 def _summary(status: LandingStatus, branch: str, receipt: Receipt | None) -> str:
     match status:
         case LandingStatus.CHECKED:
-            changed = " with changed tests" if has_changed_tests(status, receipt) else ""
-            return f"landed on {branch}, checked{changed}"
+            endings = {"check": " with a changed check", "tests": " with changed tests", None: ""}
+            return f"landed on {branch}, checked{endings[changed_part(status, receipt)]}"
         case LandingStatus.UNCHECKED:
             return f"landed on {branch} without a check"
         case LandingStatus.NO_CHANGES:
@@ -162,8 +175,27 @@ def _landing_flags(
     worker, project = target["check"] if target else None, receipt["project_check"]
     for text in differences(receipt["command"], worker=worker, project=project):
         yield {"code": "check_differs", "message": f"another check: its lander {text}"}
+    if files := ", ".join(receipt["skip_files"]):
+        yield {"code": "skip_added", "message": f"added a skip after it failed its check: {files}"}
     if receipt["flaky"]:
         yield {"code": "flaky", "message": "flaky: the check failed once, then passed"}
+
+
+def _old_check_flags(
+    replica: Replica, task_id: WorknodeId, merged: str | None, receipt: Receipt | None
+) -> Iterator[Flag]:
+    old = receipt["old_check"] if receipt else None
+    if old and changed_checks.needs_person(replica, task_id, receipt):
+        text = "the work fails the check as it was"
+        if old["probe"]:
+            text = f"the check no longer notices an empty {old['probe']}"
+        yield {"code": "old_check_failed", "message": f"changed check: {text}"}
+    earlier = changed_checks.unanswered_before(replica, task_id) if merged else ()
+    if names := ", ".join(short_id(replica, other) for other in earlier):
+        yield {
+            "code": "after_changed_check",
+            "message": f"after a changed check: no person has yet looked at {names}",
+        }
 
 
 def _test_flags(

@@ -171,6 +171,7 @@ _STEPS: Final = (
         ),
         Argument("bases", "texts", default=(), help="The commits that `base` merges, if several."),
         _text("commit", "The latest git commit of the agent's work on the task.", required=True),
+        _flag("failed_check", "The commit has failed the check, by its own fault."),
         Argument(
             "tests",
             "texts",
@@ -294,6 +295,13 @@ _STEPS: Final = (
             help="The `outcome`, `files`, `removed` and `reason` of changed tests.",
         ),
         Argument(
+            "old_check",
+            "pairs",
+            default=(),
+            help="The `outcome`, `files`, `probe` and `reason` of a changed check.",
+        ),
+        Argument("skip_files", "texts", default=(), help="Files with a skip since a failed check."),
+        Argument(
             "upload",
             "pairs",
             default=(),
@@ -401,6 +409,7 @@ _STEPS: Final = (
                 "Why the work could not be merged; the agent that retries the task receives this."
             ),
         ),
+        _flag("failed_check", "The commit has failed the check, by its own fault."),
         Argument(
             "cause",
             default="check",

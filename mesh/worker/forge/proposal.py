@@ -151,17 +151,12 @@ class Proposal:
             self._before_push(pull)
         if self._head != self._old and not self._upload(self._branch, self._old, self._head):
             return Raced()
-        remarks = ["It failed once before it passed."] if candidate.is_flaky else []
-        if candidate.check_files:
-            listed = text.block("\n".join(candidate.check_files))
-            remarks.append(f"**This changes files that define the check:**\n\n{listed}")
-        remarks += text.on_old_tests(candidate.old_tests)
         check, short = command_of(self.judge.merger.check), self.delivery["short"]
         brief = self._brief
         # A forge may make the description the message of a commit.
         if brief.get("has_output") and not publishes_output(self.server.repository):
             brief = {**brief, "summary": ""}
-        sections = text.sections(brief, check, remarks)
+        sections = text.sections(brief, check, _remarks(candidate))
         if pull is None or not (is_open or self._reopen(pull)):
             title, is_new = text.title(self.delivery["title"], short), True
             body = self._description(sections)
@@ -219,3 +214,16 @@ class Proposal:
             "delivered": delivered,
         }
         self.judge.client.call("pull_request_record", {"node": self.delivery["id"], **arguments})
+
+
+def _remarks(candidate: Candidate) -> list[str]:
+    remarks = ["It failed once before it passed."] if candidate.is_flaky else []
+    if candidate.check_files:
+        listed = text.block("\n".join(candidate.check_files))
+        remarks.append(f"**This changes files that define the check:**\n\n{listed}")
+    remarks += text.on_old_check(candidate.old_check)
+    remarks += text.on_old_tests(candidate.old_tests)
+    if candidate.skip_files:
+        listed = text.block("\n".join(candidate.skip_files))
+        remarks.append(f"**A skip was added after the check had failed:**\n\n{listed}")
+    return remarks

@@ -13,7 +13,7 @@ import textwrap
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from mesh.core.checks import OldTests
+from mesh.core.checks import OldCheck, OldTests
 from mesh.worker.git.task_branch import one_line
 from mesh.worker.inert_text import BREAK, REFERENCE, inert
 from mesh.worker.shell import mask
@@ -99,6 +99,16 @@ def on_old_tests(found: OldTests | None) -> list[str]:
     passed = ["It also passes with the tests as they were."] * (found["outcome"] == "passed")
     removed = ["**This removes test files:**", block("\n".join(found["removed"]))]
     return passed + (removed if found["removed"] else [])
+
+
+def on_old_check(found: OldCheck | None) -> list[str]:
+    """Return the remarks on a delivery that fails the check as it was defined before."""
+    if found is None or found["outcome"] != "failed":
+        return []
+    heading = "**Checked with a changed check.**"
+    if found["probe"]:
+        return [f"{heading} It no longer fails if this file is empty:", block(found["probe"])]
+    return [f"{heading} The check fails with those files as they were."]
 
 
 def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> dict[str, str]:

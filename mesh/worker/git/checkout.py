@@ -134,6 +134,7 @@ class GitCheckout:
             self._publish(self.remote, commit)
             if report.outcome is Outcome.DONE and files:
                 report = self.check(change, report)
+                found["failed_check"] = report.outcome is Outcome.TASK_FAILED or None
             if report.outcome is Outcome.DONE and files:
                 uploads, found["patch"] = evidence.patch_uploads(
                     repository, self.assignment.client, self._task, change.base, commit

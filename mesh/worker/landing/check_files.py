@@ -12,7 +12,7 @@ from mesh.worker.git.repository import Repository
 from mesh.worker.landing.manifests import MANIFESTS, only_dependencies_differ
 
 #: Names of files that select or configure tests, in any folder.
-_NAMES: Final = (
+NAMES: Final = (
     *("Makefile", "makefile", "GNUmakefile", "*.mk", "[Jj]ustfile", "Taskfile.y*ml", "Rakefile"),
     *("conftest.py", "pytest.ini", ".pytest.ini", "pytest.toml", "tox.ini", "noxfile.py"),
     *("pyproject.toml", "setup.cfg", ".coveragerc", "sitecustomize.py"),
@@ -49,7 +49,7 @@ def check_files(
     return [
         path
         for path in changed
-        if path in named or any(fnmatchcase(posixpath.basename(path), name) for name in _NAMES)
+        if path in named or any(fnmatchcase(posixpath.basename(path), name) for name in NAMES)
         if not (merge and _keeps_settings(repository, path, tip, merge))
     ]
 

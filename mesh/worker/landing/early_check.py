@@ -20,10 +20,9 @@ from mesh.worker.git import evidence
 from mesh.worker.git.change import Change
 from mesh.worker.git.preparation import throwaway
 from mesh.worker.git.repository import Busy
-from mesh.worker.git.touched_tests import touched_tests
 from mesh.worker.landing.lander import Lander
 from mesh.worker.landing.merge import Merger
-from mesh.worker.landing.old_tests import Finding, run_old_tests
+from mesh.worker.landing.old_tests import Edits, Findings, run_old_tests
 from mesh.worker.landing.target import TargetJudge, quoted
 from mesh.worker.obstacles import as_mesh_error
 from mesh.worker.outcome_sender import note_call
@@ -94,11 +93,11 @@ class EarlyCheck:
             return evolve(report, outcome=Outcome.TASK_FAILED, text=outcome, is_judged=True)
         return evolve(report, records=(*report.records, note_call(assignment, "check", outcome)))
 
-    def old_tests(self, client: Client, change: Change) -> Finding | None:
-        """Run the old tests on a delivery, for its reviewer. Raises MeshError or OSError."""
-        target = self.lander.target
-        if not touched_tests(change.repository, change.base, change.commit, target.tests).existing:
-            return None
+    def old_tests(self, client: Client, change: Change) -> Findings:
+        """Run the old tests and check for a delivery's reviewer. Raises MeshError or OSError."""
+        target, check = self.lander.target, self.lander.check or ""
+        if not Edits.between(change.repository, change.base, change.commit, check, target.tests):
+            return Findings()
         try:
             with self._merger() as merger:
                 without, merge, _ = self._merges(client, merger, change)

@@ -1,26 +1,33 @@
 """
-The old tests judge the new code.
+The old tests and the old check judge the new code.
 
-A change that edits or removes existing test files is checked once more, with all of its changes to
-test files undone. This needs no knowledge of the test framework.
+A change that edits existing tests, or the files that define the check, is checked once more with
+those edits undone. This needs no knowledge of the test framework. A change can also disable the
+check without breaking anything yet, so a changed check must still notice an emptied source file.
 """
 
 from __future__ import annotations
 
+import posixpath
 import re
-import tempfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from attrs import evolve, frozen
+from attrs import frozen
 
-from mesh.core.checks import OldTests
+from mesh.core.checks import OldCheck, OldTests
+from mesh.worker.git.committed_files import Files
+from mesh.worker.git.edited_trees import edited, probes
+from mesh.worker.git.environments import Use
+from mesh.worker.git.parts import sources
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.repository import Repository
+from mesh.worker.git.repository import Difference, Repository
 from mesh.worker.git.touched_tests import TouchedTests, touched_tests
+from mesh.worker.landing.check_definition import earlier_definition
+from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.target import TargetJudge, quoted
-from mesh.worker.queue.schedule import PASSES_MAX
+from mesh.worker.queue.schedule import PASSES_MAX, Failure
 from mesh.worker.queue.turn import RUNS_MAX
 from mesh.worker.shell import command_of
 
@@ -28,6 +35,9 @@ _USUAL_NAME: Final = re.compile(
     r"(?:^|/)(?:(?:tests?|spec|__tests__)/.*|test_[^/]*|[^/]*(?:[._-](?:test|spec)|Tests?)\.\w+)$"
 )
 _FILES_MAX: Final = 20
+#: Each costs one run of the check, for which the merge queue waits. A guess.
+PROBES_MAX: Final = 3
+_NOT_FOUND: Final = 127
 
 
 @frozen
@@ -40,18 +50,68 @@ class Finding:
     failure: str = ""
 
     def for_receipt(self) -> OldTests:
-        files, removed = (
-            [valid_unicode(name)[-200:] for name in names[:_FILES_MAX]]
-            for names in (self.files, self.removed)
-        )
+        files, removed = for_receipt(self.files), for_receipt(self.removed)
         return OldTests(outcome=self.outcome, files=files, removed=removed, reason=None)
 
 
-def run_old_tests(
-    judge: TargetJudge, before: str, after: str, patterns: Sequence[str]
-) -> Finding | None:
+@frozen
+class CheckFinding:
+    """What a change does to the check; see `OldCheck`. *failure* has the old check's output."""
+
+    outcome: str
+    files: Sequence[str]
+    failure: str = ""
+    probe: str | None = None
+
+    def for_receipt(self) -> OldCheck:
+        files, probe = for_receipt(self.files), self.probe and for_receipt([self.probe])[0]
+        return OldCheck(outcome=self.outcome, files=files, probe=probe, reason=None)
+
+
+@frozen
+class Findings:
+    """Each is None if the change has left those files alone."""
+
+    tests: Finding | None = None
+    check: CheckFinding | None = None
+
+
+def for_receipt(names: Sequence[str]) -> list[str]:
+    return [valid_unicode(name)[-200:] for name in names[:_FILES_MAX]]
+
+
+@frozen
+class Edits:
     """
-    Judge the commit *after* by the tests of *before*; None if it has left them alone.
+    What a change does to the files that judge it.
+
+    Attributes:
+        definition: The earlier state of the files that define the check, and are no tests.
+        check_files: Those, and the files that may define the check but are not put back.
+    """
+
+    tests: TouchedTests
+    definition: Mapping[str, Difference]
+    check_files: list[str]
+
+    @classmethod
+    def between(
+        cls, repository: Repository, before: str, after: str, check: str, patterns: Sequence[str]
+    ) -> Edits:
+        tests = touched_tests(repository, before, after, patterns)
+        changed = repository.changed_files(before, after)
+        others = [path for path in changed if path not in tests.before]
+        definition = earlier_definition(repository, before, after, check, others)
+        named = check_files(repository, before, changed, [check], after)
+        return cls(tests, definition, sorted({*definition, *named}))
+
+    def __bool__(self) -> bool:
+        return bool(self.tests.existing or self.check_files)
+
+
+def run_old_tests(judge: TargetJudge, before: str, after: str, patterns: Sequence[str]) -> Findings:
+    """
+    Judge the commit *after* by the tests and the check of *before*.
 
     Without *patterns* or a check nothing runs, and only removed test files are found.
     """
@@ -60,14 +120,90 @@ def run_old_tests(
         gone = repository.differences(before, after).items()
         usual = [path for path, now in gone if not int(now.mode) and _USUAL_NAME.search(path)]
         removed = _not_moved(repository, before, after, usual)
-        return Finding("unchecked", removed, removed) if removed else None
-    touched = touched_tests(repository, before, after, patterns)
-    if not touched.existing:
+        return Findings(Finding("unchecked", removed, removed) if removed else None)
+    edits = Edits.between(repository, before, after, judge.merger.check, patterns)
+    return _Comparison(judge, repository, before, after, edits).run() if edits else Findings()
+
+
+@frozen
+class _Comparison:
+    judge: TargetJudge
+    repository: Repository
+    before: str
+    after: str
+    edits: Edits
+
+    def run(self) -> Findings:
+        of_tests, of_check = self._failures()
+        tests, check, touched = None, None, self.edits.tests
+        if touched.existing:
+            removed = _not_moved(self.repository, self.before, self.after, touched.removed)
+            outcome, text = ("failed", of_tests.text) if of_tests else ("passed", "")
+            tests = Finding(outcome, touched.existing, removed, text)
+        if files := self.edits.check_files:
+            if of_check and of_check.has_run:
+                check = CheckFinding("failed", files, of_check.text)
+            else:
+                check = self._probe() or CheckFinding("unchecked" if of_check else "passed", files)
+        return Findings(tests, check)
+
+    def _failures(self) -> tuple[Failure | None, Failure | None]:
+        """Return how the old tests fail, and the old check. If both pass, that takes one run."""
+        tests, definition = self.edits.tests, self.edits.definition
+        both = self._failure_with(self._undone)
+        if both is None:
+            return None, None
+        if not definition:
+            # Without edited tests, the cause is an added file, such as a conftest.py.
+            return (both, None) if tests.existing else (None, both)
+        of_check = self._failure_with(definition)
+        if not tests.existing:
+            return None, of_check
+        of_tests = self._failure_with(tests.before)
+        # If neither fails alone, each edit is enough to hide the failure.
+        return (of_tests, of_check) if of_tests or of_check else (both, both)
+
+    @property
+    def _undone(self) -> Mapping[str, Difference]:
+        edits = self.edits
+        adds_settings = any(path in edits.tests.before for path in edits.check_files)
+        if edits.tests.existing or edits.definition or adds_settings:
+            return {**edits.tests.before, **edits.definition}
+        return {}
+
+    def _failure_with(self, states: Mapping[str, Difference]) -> Failure | None:
+        return self._failure_of(self.after, states) if states else None
+
+    def _failure_of(
+        self, commit: str, states: Mapping[str, Difference], runs: int = RUNS_MAX
+    ) -> Failure | None:
+        return _failure(self.judge, edited(self.repository, commit, states), commit, runs)
+
+    def _probe(self) -> CheckFinding | None:
+        """Look for a source file whose loss the old check notices, and the new one does not."""
+        # On the new code, a file that the change has stopped using raises no false alarm.
+        if self._undone and self._failure_with(self._undone) is None:
+            old, states = self.after, self._undone
+        else:
+            old, states = self.before, {}
+        for path, empty in self._probes():
+            if self._failure_of(self.after, {path: empty}, runs=1):
+                continue
+            noticed = self._failure_of(old, {**states, path: empty})
+            if noticed and self._failure_of(old, states) is None:
+                return CheckFinding("failed", self.edits.check_files, noticed.text, path)
         return None
-    removed = _not_moved(repository, before, after, touched.removed)
-    finding = Finding("passed", touched.existing, removed)
-    failure = _failure(judge, _undone(repository, after, touched), after)
-    return evolve(finding, outcome="failed", failure=failure) if failure else finding
+
+    def _probes(self) -> list[tuple[str, Difference]]:
+        """Choose among the sources that the old tests know, nearest to the edited files first."""
+        repository, files = self.repository, self.edits.check_files
+        parts = sources(Files.of(repository.git, self.before))
+        others = ([name for name in names if name not in files] for names in parts)
+
+        def distance(probe: tuple[str, Difference]) -> int:
+            return -max(len(posixpath.commonpath((probe[0], path))) for path in files)
+
+        return sorted(probes(repository, self.after, others).items(), key=distance)[:PROBES_MAX]
 
 
 def _not_moved(repository: Repository, before: str, after: str, gone: list[str]) -> list[str]:
@@ -85,30 +221,22 @@ def _not_moved(repository: Repository, before: str, after: str, gone: list[str])
     return [path for path in gone if path not in moved]
 
 
-def _undone(repository: Repository, commit: str, touched: TouchedTests) -> str:
-    """Return the tree of *commit* with its test files as they were."""
-    # The mode 0 removes a path. Those come first, since a file may have become a folder.
-    entries = sorted(f"{mode} {blob}\t{path}\0" for path, (mode, blob) in touched.before.items())
-    with tempfile.TemporaryDirectory(dir=repository.state) as folder:
-        git = repository.git.using(GIT_INDEX_FILE=str(Path(folder) / "index"))
-        git("read-tree", commit)
-        git("update-index", "--replace", "-z", "--index-info", stdin="".join(entries))
-        return git("write-tree")
-
-
-def _failure(judge: TargetJudge, tree: str, parent: str) -> str:
-    """Return how the check fails on *tree*; empty if it passes. A reviewer's run is reused."""
+def _failure(judge: TargetJudge, tree: str, parent: str, runs: int) -> Failure | None:
+    """Return how the check fails on *tree* in each of *runs*. A reviewer's result is reused."""
     target, schedule = judge.target, judge.target.schedule
     with target.lock:
-        if (known := "" if tree in schedule.passes else schedule.old_tests.get(tree)) is not None:
-            return known
+        if tree in schedule.passes:
+            return None
+        if tree in schedule.old_tests:
+            return schedule.old_tests[tree]
     commit = target.remote.repository.git("commit-tree", tree, "-p", parent, "-m", "Old tests")
-    failure = ""
-    for _ in range(RUNS_MAX):
-        if not (run := judge.merger.run_check(commit)).has_failed:
+    failure = None
+    for _ in range(runs):
+        if not (run := judge.merger.run_check(commit, Use.EXPERIMENT)).has_failed:
             break
     else:
-        failure = f"`{command_of(run.command)}` {run.ending}:\n{quoted(run)}"
+        has_run = run.command == judge.merger.check and run.code != _NOT_FOUND
+        failure = Failure(f"`{command_of(run.command)}` {run.ending}:\n{quoted(run)}", has_run)
     with target.lock:
         schedule.old_tests[tree] = failure
         if len(schedule.old_tests) > PASSES_MAX:

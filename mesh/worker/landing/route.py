@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from attrs import frozen
 
-from mesh.core.checks import OldTests
+from mesh.core.checks import OldCheck, OldTests
 from mesh.worker.landing.target import TargetJudge
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.protocols import Client
@@ -53,6 +53,8 @@ class Candidate:
     is_flaky: bool
     check_files: tuple[str, ...]
     old_tests: OldTests | None = None
+    old_check: OldCheck | None = None
+    skip_files: tuple[str, ...] = ()
 
 
 class Destination(Protocol):

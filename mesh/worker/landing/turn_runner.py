@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any, Final, assert_never
 
 from attrs import define, field
 
-from mesh.core.checks import OldTests
+from mesh.core.checks import OldCheck, OldTests
 from mesh.core.errors import Conflict, MeshError, NotFound, Precondition, Unavailable
 from mesh.worker.git import evidence, trailers
 from mesh.worker.git.process import valid_unicode
 from mesh.worker.git.remote import Remote
 from mesh.worker.git.task_branch import name_files
-from mesh.worker.landing import waits
+from mesh.worker.landing import skips, waits
 from mesh.worker.landing.check_files import check_files
 from mesh.worker.landing.left_out import report_commits
-from mesh.worker.landing.old_tests import Finding, run_old_tests
+from mesh.worker.landing.old_tests import Finding, for_receipt, run_old_tests
 from mesh.worker.landing.other_checks import project_check
 from mesh.worker.landing.predictions import Key, Prediction, Predictions, key_of
 from mesh.worker.landing.protection import hold_for_review, require_unprotected
@@ -348,7 +348,10 @@ class TurnRunner:
         flagged = check_files(
             remote.repository, self._tip, self._vetted.files, commands, self._merge
         )
-        old_tests = self._old_tests(self._footing, self._merge)
+        old_tests, old_check = self._old_tests(self._footing, self._merge)
+        skip_files = self._skip_files(self._footing, self._merge)
+        if old_check and old_check["outcome"] != "passed":
+            flagged = sorted({*flagged, *old_check["files"]})
         if old_tests and old_tests["outcome"] == "failed" and delivery["is_repair"]:
             files = old_tests["files"]
             why = f"the repair passes only because it changes tests: {name_files(files)}"
@@ -356,6 +359,8 @@ class TurnRunner:
             old_tests["reason"] = "a person approved this repair"
         if flagged and delivery["is_repair"]:
             hold_for_review(self._client, delivery, flagged, "the repair changes the check itself")
+            if old_check and old_check["outcome"] == "failed":
+                old_check["reason"] = "a person approved this repair"
         outcome = "passed" if merger.check else "unchecked"
         names = [valid_unicode(name) for name in flagged[:_FILES_MAX]] if merger.check else []
         protected = self.judge.target.protect
@@ -366,26 +371,33 @@ class TurnRunner:
             details = {
                 "flaky": is_flaky,
                 "check_files": names,
-                "old_tests": old_tests and as_pairs(old_tests),
+                **_as_arguments(old_tests, old_check, skip_files),
                 "upload": upload and as_pairs(upload),
             }
             self._write_receipt(self._merge, outcome=outcome, **details)
         sent = self.destination.send(
-            Candidate(self._tip, self._merge, is_flaky, tuple(names), old_tests)
+            Candidate(
+                self._tip, self._merge, is_flaky, tuple(names), old_tests, old_check, skip_files
+            )
         )
         if isinstance(sent, Landed):
             self.predictions.pushed(delivery, sent.commit, merger.tree_of(sent.commit))
         return sent
 
-    def _old_tests(self, before: str, after: str) -> OldTests | None:
+    def _old_tests(self, before: str, after: str) -> tuple[OldTests | None, OldCheck | None]:
         delivery, expected = self.delivery, self.delivery.get("tests", [])
         patterns = [*self.judge.target.tests, *expected]
         found = run_old_tests(self.judge, before, after, patterns)
-        if found is None:
+        old_check = found.check.for_receipt() if found.check else None
+        if found.tests is None:
             # If the worker has edited tests, the target has had the same edits since.
-            return Finding("passed", (), ()).for_receipt() if expected else None
-        reason = delivery.get("tests_reason") if found.failure else None
-        return {**found.for_receipt(), "reason": reason}
+            return Finding("passed", (), ()).for_receipt() if expected else None, old_check
+        reason = delivery.get("tests_reason") if found.tests.failure else None
+        return {**found.tests.for_receipt(), "reason": reason}, old_check
+
+    def _skip_files(self, before: str, after: str) -> tuple[str, ...]:
+        repository, failed = self._remote.repository, self.delivery.get("failed_commit")
+        return tuple(for_receipt(skips.after_failure(repository, before, after, failed)))
 
     def _write_receipt(self, commit: str, **details: Any) -> None:
         """Record a receipt. Raises Conflict if the delivery may no longer land."""
@@ -409,8 +421,10 @@ class TurnRunner:
                 if commit == self._tip:
                     self.judge.record(commit, run if run.has_failed else None, self.delivery["id"])
         # The lander that pushed it may have died before anyone got its receipt.
-        old = self._old_tests(before, commit) if before and outcome == "passed" else None
-        self._write_receipt(commit, outcome=outcome, found=True, old_tests=old and as_pairs(old))
+        old: dict[str, object] = {}
+        if before and outcome == "passed":
+            old = _as_arguments(*self._old_tests(before, commit), self._skip_files(before, commit))
+        self._write_receipt(commit, outcome=outcome, found=True, **old)
         later = "" if outcome == "unchecked" else f"; the check has since {outcome}"
         return Landed(commit, merged, f" (found there unchecked{later})")
 
@@ -439,7 +453,7 @@ class TurnRunner:
         run = self._attach_run()
         assert run is not None
         ending = f"`{mask(run.command)}` {run.ending} after the merge with {branch}"
-        return Rejected(f"{ending}:\n{quoted(run)}")
+        return Rejected(f"{ending}:\n{quoted(run)}", failed_check=True)
 
     def _settle(self, ending: Ending) -> str:
         """Tell the node how the turn has ended. No other step accepts or rejects a delivery."""
@@ -464,8 +478,12 @@ class TurnRunner:
             case Rejected(reason, cause, files):
                 # On a full disk, git's answers and the hooks' refusals prove nothing.
                 self.judge.merger.require_space()
-                names = [valid_unicode(name)[-200:] for name in files[:_FILES_MAX]]
-                why = {"reason": reason, "cause": cause, "files": names}
+                why = {
+                    "reason": reason,
+                    "cause": cause,
+                    "files": for_receipt(files),
+                    "failed_check": ending.failed_check or None,
+                }
                 client.call("landing_reject", {**self._task, "commit": delivered, **why})
                 client.echo(f"returned {self._name}  {reason.splitlines()[0].rstrip(':')}")
                 return "returned"
@@ -475,3 +493,14 @@ class TurnRunner:
     @property
     def _name(self) -> str:
         return f"{self.delivery['short']}  {self.delivery['title'][:50]}"
+
+
+def _as_arguments(
+    old_tests: OldTests | None, old_check: OldCheck | None, skip_files: tuple[str, ...]
+) -> dict[str, object]:
+    """Return these for `landing_receipt`. None is not sent, so an older node does not refuse it."""
+    return {
+        "old_tests": old_tests and as_pairs(old_tests),
+        "old_check": old_check and as_pairs(old_check),
+        "skip_files": list(skip_files) or None,
+    }

@@ -31,11 +31,12 @@ class Vetted:
 
 @frozen
 class Rejected:
-    """The delivery goes back to an agent. *cause* and *files* are those of `landing_reject`."""
+    """The delivery goes back to an agent. The attributes are arguments of `landing_reject`."""
 
     reason: str
     cause: str = "check"
     files: tuple[str, ...] = ()
+    failed_check: bool = False
 
 
 @frozen

@@ -91,6 +91,14 @@ class _Blocked:
     retry: Backoff
 
 
+@frozen
+class Failure:
+    """How a check has failed. Unless it *has_run*, its set-up failed or a program is missing."""
+
+    text: str
+    has_run: bool
+
+
 @define
 class Schedule:
     """
@@ -98,7 +106,7 @@ class Schedule:
 
     Attributes:
         passes: The trees that have passed, each with whether it failed first.
-        old_tests: The trees with old tests that were checked, each with its failure, if any.
+        old_tests: The trees with old tests, an old check or a probe, each with any failure.
         is_thrifty: Whether it remembers *red*.
         red: The tree of a target that has failed twice, and has not passed since.
     """
@@ -106,7 +114,7 @@ class Schedule:
     passes: dict[str, bool] = field(factory=dict)
     trouble: Trouble | None = None
     window: int = WINDOW_MAX
-    old_tests: dict[str, str] = field(factory=dict, init=False)
+    old_tests: dict[str, Failure | None] = field(factory=dict, init=False)
     is_thrifty: bool = field(default=False, kw_only=True)
     red: str | None = field(default=None, kw_only=True)
     _blocked: dict[str, _Blocked] = field(factory=dict)

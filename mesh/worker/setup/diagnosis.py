@@ -12,16 +12,17 @@ from typing import Final
 
 from mesh.features.policy.file_scopes import is_within
 from mesh.worker.git import copies
+from mesh.worker.git.committed_files import MAKEFILES, Files
+from mesh.worker.git.edited_trees import edited, probes
 from mesh.worker.git.environments import Use
+from mesh.worker.git.parts import manifests, sources
 from mesh.worker.git.preparation import prepare, throwaway
 from mesh.worker.git.worktree import Worktree
 from mesh.worker.landing.merge import Merger
 from mesh.worker.landing.protection import parse_protected
 from mesh.worker.project.file import PATH
 from mesh.worker.sandbox.toolchains import TOOLCHAINS
-from mesh.worker.setup.files import MAKEFILES, Files
 from mesh.worker.setup.omissions import Reason
-from mesh.worker.setup.parts import manifests, sources
 from mesh.worker.setup.shell_lists import has_command
 from mesh.worker.setup.survey import Addition
 from mesh.worker.shell import Shell, ShellResult
@@ -157,30 +158,21 @@ def changed_files(worktree: Worktree) -> list[str]:
 
 
 def unnoticed_damage(merger: Merger, tip: str, note: Callable[[str], None]) -> Iterator[str]:
-    """
-    Empty the largest source file of each part in turn; yield a warning if the check still passes.
-
-    A syntax error would show less, since a linter finds that without any test.
-    """
+    """Empty the largest source file of each part in turn; warn if the check still passes."""
     repository = merger.worktree.repository
     if not (parts := list(sources(Files.of(repository.git, tip)))):
         return
     if len(parts) > BROKEN_PARTS_MAX:
         yield f"the check was tried on only the {BROKEN_PARTS_MAX} largest of {len(parts)} parts"
-    for names in parts[:BROKEN_PARTS_MAX]:
-        with throwaway(repository, tip) as worktree:
-            path = max((worktree.folder / name for name in names), key=lambda p: p.lstat().st_size)
-            if path.is_symlink() or not path.stat().st_size:
-                continue
-            note(f"trying whether the check notices an empty {path.relative_to(worktree.folder)}…")
-            path.write_bytes(b"")
-            worktree.git("update-index", "--", str(path))
-            broken = ("commit-tree", worktree.git("write-tree"), "-p", tip, "-m", "Break a file")
-            worktree.switch(repository.git(*broken))
+    for path, empty in probes(repository, tip, parts[:BROKEN_PARTS_MAX]).items():
+        note(f"trying whether the check notices an empty {path}…")
+        tree = edited(repository, tip, {path: empty})
+        broken = repository.git("commit-tree", tree, "-p", tip, "-m", "Break a file")
+        with throwaway(repository, broken) as worktree:
             failed = prepare(worktree, merger.shell, merger.setup, Use.READER)
             run = failed or merger.shell.run(str(merger.check), worktree.folder, starts=True)
             if not run.has_failed:
                 yield (
-                    f"the check still passes with an empty {path.relative_to(worktree.folder)}, so "
+                    f"the check still passes with an empty {path}, so "
                     f"a task could break that part and land; add its tests to check in {PATH}"
                 )

@@ -6,7 +6,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.setup.files import Files, Proposal, host_set, table
+from mesh.worker.git.committed_files import Files, table
+from mesh.worker.setup.files import Proposal, host_set, hosts_in
 
 #: Of several, the first decides: npm's is the one that gets committed by mistake.
 _LOCKS: Final = {
@@ -52,7 +53,7 @@ def propose(files: Files) -> Proposal | None:
     )
     # pnpm and Yarn download the version of themselves that a project pins from npm's registry.
     sets = dict.fromkeys((host_set(_NAMES[manager]), host_set("npm")))
-    hosts = (*sets, *files.hosts(_SOURCE, *locks, ".npmrc", ".yarnrc.yml"))
+    hosts = (*sets, *hosts_in(files, _SOURCE, *locks, ".npmrc", ".yarnrc.yml"))
     setup = _install(manager, is_locked=bool(locks), is_modern=is_modern)
     check = _check(files, package, manager, is_modern=is_modern)
     return Proposal((_NAMES[manager],), (setup,), check, hosts, tuple(notes))

@@ -12,10 +12,11 @@ from typing import Final
 from attrs import evolve
 
 from mesh.core.errors import Precondition
+from mesh.worker.git.committed_files import MAKEFILES, Files
+from mesh.worker.git.parts import ASIDE
 from mesh.worker.sandbox.registries import SETS, registries_in
 from mesh.worker.setup import javascript, python
-from mesh.worker.setup.files import MAKEFILES, Files, Proposal, host_set
-from mesh.worker.setup.parts import ASIDE
+from mesh.worker.setup.files import Proposal, host_set, hosts_in
 
 
 def propose(files: Files) -> Proposal:
@@ -91,7 +92,7 @@ def _cargo(files: Files) -> Proposal | None:
         has_dependencies = any(
             pattern.search(files.text(p)) for p in files.matching(".*Cargo.toml")
         )
-    hosts = (host_set("Cargo"), *files.hosts(r'source = "(?=git\+)', "Cargo.lock"))
+    hosts = (host_set("Cargo"), *hosts_in(files, r'source = "(?=git\+)', "Cargo.lock"))
     return Proposal(("Cargo",), (), (" ".join(words),), hosts if has_dependencies else ())
 
 
@@ -114,7 +115,7 @@ def _java(files: Files) -> Proposal | None:
         goal = "package" if "<module>" in files.text("pom.xml") else "test"
         before = r"<(?:pluginR|r)epository>(?:(?!</\w*epository>)[\s\S])*?<url>\s*"
         text = re.sub(r"(?s)<(distributionManagement)>.*?</\1>", "", files.text("pom.xml"))
-        named = evolve(files, read=lambda _: text).hosts(before, "pom.xml")
+        named = hosts_in(evolve(files, read=lambda _: text), before, "pom.xml")
         tool, check, hosts = "Maven", f"{program} --batch-mode {goal}", [host_set("Maven"), *named]
     elif scripts := files.matching(r"(build|settings)\.gradle(\.kts)?"):
         settings = "gradle/wrapper/gradle-wrapper.properties"
@@ -123,12 +124,12 @@ def _java(files: Files) -> Proposal | None:
         # Only Maven can name the default repository; without it, the trial run does.
         has_repositories = any("repositories" in files.text(path) for path in scripts)
         hosts = [host_set("Gradle")] if has_repositories and shutil.which("mvn") else []
-        hosts += files.hosts(r"""\bmaven\s*[({]\s*(?:url\W+(?:uri\W+)?|["'])""", *scripts)
+        hosts += hosts_in(files, r"""\bmaven\s*[({]\s*(?:url\W+(?:uri\W+)?|["'])""", *scripts)
         tool, check = "Gradle", f"{program} --no-daemon test"
     else:
         return None
     if check.startswith(("./", "sh ")):
-        hosts += files.hosts(r"^(?:distribution|wrapper)Url *= *", settings)
+        hosts += hosts_in(files, r"^(?:distribution|wrapper)Url *= *", settings)
     return Proposal((tool,), (), (check,), tuple(hosts))
 
 

@@ -7,7 +7,8 @@ import shlex
 from collections.abc import Mapping
 from typing import Any, Final
 
-from mesh.worker.setup.files import Files, Proposal, host_set, table
+from mesh.worker.git.committed_files import Files, table
+from mesh.worker.setup.files import Proposal, host_set, hosts_in
 
 _TEST_FILE: Final = r"(?:[^.][^/]*/)*(?:test_[^/]*|[^/]*_test|tests?)\.py"
 #: What projects call the dependencies of their tests, the narrowest first.
@@ -35,7 +36,7 @@ def propose(files: Files) -> Proposal | None:
     else:
         return None
     setup, check = build(files, project, _runner(files, requirements))
-    hosts = files.hosts(_SOURCE, "uv.lock", "poetry.lock", *requirements)
+    hosts = hosts_in(files, _SOURCE, "uv.lock", "poetry.lock", *requirements)
     return Proposal((tool,), setup, check, (host_set(tool), *hosts))
 
 

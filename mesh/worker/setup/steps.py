@@ -13,9 +13,9 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from mesh.worker.git.committed_files import MAKEFILES, Files, table
 from mesh.worker.setup import shell_lists
 from mesh.worker.setup.ci import Step
-from mesh.worker.setup.files import MAKEFILES, Files, table
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 from mesh.worker.setup.shell_lists import Command
 

@@ -16,11 +16,12 @@ from typing import Final
 
 from attrs import define, evolve, field, frozen
 
+from mesh.worker.git.committed_files import Files
+from mesh.worker.git.parts import Part, is_aside, parts_of
 from mesh.worker.setup import steps
 from mesh.worker.setup.ci import Ci, Step, read_ci
-from mesh.worker.setup.files import Files, Proposal
+from mesh.worker.setup.files import Proposal
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
-from mesh.worker.setup.parts import Part, is_aside, parts_of
 from mesh.worker.setup.proposal import READERS, inside, joined, propose
 from mesh.worker.setup.shell_lists import Command
 

@@ -9,13 +9,14 @@ import { external, pullBadge, pullText, stateIcon } from './pulls.js';
 const LANDINGS = {
   checked: ['checked', 'good'],
   changed_tests: ['checked with changed tests', 'warn'],
+  changed_checks: ['checked with a changed check', 'warn'],
   unchecked: ['without a check', 'warn'],
   no_changes: ['no changes', 'plain'],
   found: ['found unchecked', 'warn'],
   no_receipt: ['no receipt', 'plain'],
   merged: ['merged on the forge', 'plain'],
 };
-const FLAG_TONES = { despite_cancellation: 'bad', despite_rejection: 'bad', despite_reopening: 'bad', check_failed: 'bad' };
+const FLAG_TONES = { despite_cancellation: 'bad', despite_rejection: 'bad', despite_reopening: 'bad', check_failed: 'bad', old_check_failed: 'bad' };
 
 const DECIDED_IN_REVIEW = new Set(['review', 'held', 'follow_up', 'files', 'not_met']);
 
@@ -28,7 +29,9 @@ export const tag = (text, tone, title) => h('span.tag', { 'data-tone': tone, tit
 
 export function landingTag({ status, summary, receipt }) {
   const hasChangedTests = status === 'checked' && receipt?.old_tests?.outcome === 'failed';
-  return tag(...(LANDINGS[hasChangedTests ? 'changed_tests' : status] ?? [status, 'plain']), sentence(summary));
+  const hasChangedCheck = status === 'checked' && receipt?.old_check?.outcome === 'failed';
+  const kind = (hasChangedCheck && 'changed_checks') || (hasChangedTests && 'changed_tests') || status;
+  return tag(...(LANDINGS[kind] ?? [status, 'plain']), sentence(summary));
 }
 
 export const verdictTag = ({ verdict, summary }) => tag(verdict.replace('_', ' '), VERDICT_TONES[verdict], sentence(summary));
@@ -54,7 +57,8 @@ export const judgement = ({ verdict, summary, by, at, commit, evidence, criteria
   evidence && markdown(evidence));
 
 /** Counts by landing status, as text. */
-export const landingCounts = ({ checked = 0, ...others }, changed) => Object.entries({ checked: checked - changed, changed_tests: changed, ...others })
+export const landingCounts = ({ landings: { checked = 0, ...others }, changed_tests: tests, changed_checks: checks }) => Object
+  .entries({ checked: checked - tests - checks, changed_tests: tests, changed_checks: checks, ...others })
   .filter(([, number]) => number > 0)
   .map(([status, number]) => `${number.toLocaleString()} ${LANDINGS[status]?.[0] ?? status}`).join(', ');
 

@@ -22,7 +22,7 @@ const SHOWN_MAX = 10;
 /** Tasks that are named under one cause. */
 const AFFECTED_MAX = 5;
 /** The headings of causes whose code does not make one. */
-const CAUSES = { outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', check_failed: 'Failing work on the target' };
+const CAUSES = { outside: 'No worker takes it', untaken: 'No worker takes it', file_away: 'File out of reach', budget: 'Budget used up', despite_cancellation: 'Cancelled too late', despite_rejection: 'Rejected too late', despite_reopening: 'Reopened too late', tests_unreviewed: 'Changed tests', old_check_failed: 'Changed check', check_failed: 'Failing work on the target' };
 /** What a review is about, unless it is a delivery or a breakdown. */
 const UNTAKEN = new Set(['outside', 'untaken', 'no_worker', 'file_away']);
 const SUBJECTS = { goal: 'goal not met', follow_up: 'proposed follow-up', files: 'asks for more' };
@@ -119,8 +119,8 @@ function metrics(summary) {
     h('dt', {}, name), h('dd', {}, h('b', {}, summary ? value(summary) : '…'), h('span', {}, summary ? note(summary) : '\u00a0')));
   const failures = (data) => data.series.failures[0];
   return h('dl.figures', {},
-    figure('Done', (data) => doneCount(data).toLocaleString(), ({ usage, landings, changed_tests: changed }) => [
-      `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(landings, changed) && `; ${landingCounts(landings, changed)}`]),
+    figure('Done', (data) => doneCount(data).toLocaleString(), ({ usage, ...data }) => [
+      `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(data) && `; ${landingCounts(data)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
     figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from mesh.worker.git.committed_files import Files
 from mesh.worker.setup.ci import github, gitlab
 from mesh.worker.setup.ci.model import Ci, Step
-from mesh.worker.setup.files import Files
 
 __all__ = ["Ci", "Step", "read_ci"]
 

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from attrs import define, field
 
+from mesh.worker.git.committed_files import Files, table
 from mesh.worker.setup.ci import events, model
 from mesh.worker.setup.ci.documents import Unreadable, items, load
 from mesh.worker.setup.ci.model import Ci, Step
-from mesh.worker.setup.files import Files, table
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 
 _Entry = Mapping[str, Any]

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from mesh.worker.git.committed_files import Files, table
 from mesh.worker.setup.ci import model
 from mesh.worker.setup.ci.documents import CHARACTERS_MAX, Unreadable, items, load
 from mesh.worker.setup.ci.model import Ci, Step
-from mesh.worker.setup.files import Files, table
 from mesh.worker.setup.omissions import Omission, Rank, Reason
 
 _Entry = Mapping[str, Any]

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from attrs import define, field, frozen
 
+from mesh.worker.git.committed_files import table
 from mesh.worker.setup.ci.documents import items
-from mesh.worker.setup.files import table
 from mesh.worker.setup.omissions import Omission, Rank, Reason, quoted
 
 NOT_ON_CHANGES: Final = Omission(Reason.NOT_ON_CHANGES, rank=Rank.NOT_REQUIRED)

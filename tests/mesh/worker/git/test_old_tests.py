@@ -113,7 +113,7 @@ def test_a_repair_that_deletes_the_failing_test_waits_for_a_person(shop, origin,
 
 
 def test_a_lander_that_runs_no_old_tests_is_flagged(shop, monkeypatch):
-    monkeypatch.setattr(TurnRunner, "_old_tests", lambda *_: None)
+    monkeypatch.setattr(TurnRunner, "_old_tests", lambda *_: (None, None))
     assert list(land(shop[0], CHEAT)[1]) == ["tests_not_run"]
 
 

@@ -6,11 +6,11 @@ from random import Random
 
 import pytest
 
+from mesh.worker.git.committed_files import Files
+from mesh.worker.git.parts import patterns_of_tests, sources
 from mesh.worker.project.file import InvalidFile, parse, render
 from mesh.worker.setup import diagnosis, draft, dropped, omissions
-from mesh.worker.setup.files import Files
 from mesh.worker.setup.omissions import Reason
-from mesh.worker.setup.parts import patterns_of_tests, sources
 from mesh.worker.setup.survey import Survey
 from mesh.worker.shell import ShellResult
 from tests.mesh.worker.setup.test_proposal import PYTEST, package

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
+from mesh.worker.git.committed_files import Files
 from mesh.worker.git.repository import Repository
 from mesh.worker.landing.settings import GitSettings
-from mesh.worker.setup.files import Files
 from mesh.worker.setup.proposal import propose
 from tests.mesh.worker.sandbox.site import MARKS, opened_site
 

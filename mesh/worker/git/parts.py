@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from mesh.worker.setup.files import Files
+from mesh.worker.git.committed_files import Files
 
 #: Folders whose projects are not the product.
 ASIDE: Final = re.compile(
