@@ -230,6 +230,8 @@ class Judge:
             night.reviews.audit(night.tasks[task], view, files)
             night.other_checks.audit(view)
             night.weakened.audit(view)
+            night.changed_checks.audit(view, where)
+            night.generated.audit(view, where)
         await night.corrections.audit(self.shown, files)
         await night.refusals.audit(files)
         self._require(

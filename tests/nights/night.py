@@ -23,11 +23,13 @@ from mesh.core.sessions import Process
 from mesh.worker.git.process import Git
 from tests.mesh.worker.forge.github_stand_in import GitHubSite
 from tests.mesh.worker.git.projects import ENVIRONMENT
+from tests.nights.changed_checks import ChangedChecks
 from tests.nights.clone_setup import CloneSetup
 from tests.nights.corrections import Corrections
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
+from tests.nights.generated import Generated
 from tests.nights.goals import Goal
 from tests.nights.invariants import Judge
 from tests.nights.limits import Limits
@@ -113,6 +115,8 @@ class Night:
         self.reviews = Reviews(self)
         self.project = Project(self)
         self.weakened = WeakenedTests(self)
+        self.changed_checks = ChangedChecks(self)
+        self.generated = Generated(self)
         self.other_checks = OtherChecks(self)
         self.push_rates = PushRates(self)
         self.reuse = Reuse(self)
@@ -197,6 +201,7 @@ class Night:
         self.git(self.origin, "config", "receive.autoGc", "false")
         files = "M 644 inline shared\ndata 6\nstart\nM 644 inline .gitignore\ndata 8\n*.cache\n"
         files += self.reuse.files() + self.setup.files() + self.weakened.files()
+        files += self.changed_checks.files()
         start = f"commit refs/heads/main\ncommitter T <t@t> 1 +0000\ndata 6\nStart\n{files}"
         self.git(self.origin, "fast-import", "--quiet", stdin=start)
         settings = ("maintenance.auto=false", f"commit.gpgSign={self.options.signs}")

@@ -96,9 +96,18 @@ class CheckRun:
 
 
 async def setup(program):
-    (program.folder / "installed.cache").touch()
+    program.night.generated.install(program.folder)
     await program.machine.be_busy(1)
     return 0
+
+
+def failures(night, folder):
+    """Return what the check finds in *folder* on a healthy machine."""
+    return [
+        *night.generated.bad_files(folder),
+        *night.weakened.failures(folder),
+        *night.changed_checks.failures(folder),
+    ]
 
 
 async def check(program):
@@ -106,8 +115,7 @@ async def check(program):
     tree = night.git(folder, "rev-parse", "HEAD^{tree}")
     is_first = not any(run.tree == tree for run in night.checks)
     files = frozenset(path.name for path in folder.iterdir())
-    broken = sorted(name for name in files if name.startswith(BREAKS_CHECK))
-    broken += night.weakened.failures(folder)
+    broken = failures(night, folder)
     if night.options.setup and not (folder / "installed.cache").exists():
         night.violate("a check runs only after the set-up", folder.name)
     night.reuse.use(folder, f"check{len(night.trace)}")
@@ -141,7 +149,8 @@ class Agent:
     _used: set = field(factory=set)
 
     def _has_flaw(self, task, flaw):
-        is_due = flaw in task.flaws and (task.title, flaw) not in self._used
+        breaks_set_up = flaw == "breaks_check" and task.title in self.night.generated.titles
+        is_due = (flaw in task.flaws or breaks_set_up) and (task.title, flaw) not in self._used
         self._used.add((task.title, flaw))
         return is_due
 
@@ -202,6 +211,7 @@ class Agent:
         await night.pause(1, 20)
         night.reviews.heed(program, task)
         night.weakened.heed(program, task)
+        night.changed_checks.heed(program, task)
         night.refusals.heed(program, task)
         if b"Be warmer" in program.stdin:
             (folder / f"warm-{task.title}").touch()

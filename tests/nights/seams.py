@@ -101,7 +101,7 @@ class Seams:
             (processes, "inspect_process", self.inspect_process),
             (ProcessTree, "members", lambda _: []),
             (Watchdog, "_send", lambda *_: None),
-            # So that a run gets no real temporary folder and no reaper.
+            # So that a run gets no real temporary folder.
             (services, "is_confined", lambda: True),
             *((module, "SupervisedProcess", self.program) for module in (execution, shell, login)),
             (fcntl, "flock", self.flock),

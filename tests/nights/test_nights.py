@@ -13,7 +13,7 @@ from attrs import asdict
 
 from mesh.worker.git.change import Change
 from tests.nights.corrections import Correction
-from tests.nights.draw import Options
+from tests.nights.draw import Options, Task
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.night import Night, Violation
 from tests.nights.refusals import Refusal
@@ -195,9 +195,33 @@ def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
 
 @pytest.mark.full
 def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_: "")
+    monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_: None)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
     night.project.is_drawn, night.project.values["tests"] = True, ("tests/**",)
     night.weakened.ways = {task.title: "loosens" for task in night.planned}
     with pytest.raises(Violation, match="a weakened test never reads plainly as checked"):
+        night.run()
+
+
+@pytest.mark.parametrize("kind", tiered(("database", "modules"), quick=0, full=1))
+def test_a_check_over_a_kept_environment_is_noticed(kind, tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.git.environments.Use.gives_verdict", False)
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False, setup=True)
+    night.project.is_drawn, night.project.change, night.reviews.is_drawn = True, None, False
+    # On one machine, the second task's check finds the environment of the first.
+    night.planned = [Task("t0", (), False, False, ()), Task("t1", ("t0",), False, False, ())]
+    night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
+    night.machines[1].ills["down"], night.corrections.drawn = 1, []
+    night.generated.kind, night.generated.titles = kind, ["t1"]
+    with pytest.raises(Violation, match=r"^what reads as checked passes in a fresh clone"):
+        night.run()
+
+
+@pytest.mark.slow
+def test_a_lander_without_the_probe_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.worker.landing.old_tests.PROBES_MAX", 0)
+    night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
+    night.project.is_drawn, night.project.values["tests"] = True, ("tests/**",)
+    night.changed_checks.title, night.changed_checks.way = "t0", "disables"
+    with pytest.raises(Violation, match=r"^a weakened check never reads plainly as checked"):
         night.run()
