@@ -26,6 +26,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
+from mesh.worknode import step_order
 from mesh.worknode.finished_tasks import BLOCKS, DEPENDS_ON
 from mesh.worknode.gates import VALIDATE, checked_task
 from mesh.worknode.lifecycle.history import history_of
@@ -620,6 +621,7 @@ class Backlog:
             if old != new:
                 self._relate(node, old, new)
                 again.update(self._affected(node, old, new))
+                self._queue_later_steps(node, old, new)
         self._sort_in_all(again)
         self._drop_evicted()
         self._is_loaded = self._is_loaded or not self._changed
@@ -652,9 +654,25 @@ class Backlog:
 
     def _read(self, node: WorknodeId) -> Row | None:
         row = row_of(self.store, node)
-        if row is None or not row.is_task or row.status != COMPLETED or self.enforcement is None:
+        if row is None or not row.is_task:
             return row
-        return evolve(row, parked=Stage.REVIEW) if self.enforcement.is_unapproved(node) else row
+        if row.status == COMPLETED and self.enforcement and self.enforcement.is_unapproved(node):
+            row = evolve(row, parked=Stage.REVIEW)
+        return step_order.past_skipped_steps(self.store, node, row)
+
+    def _queue_later_steps(self, node: WorknodeId, old: Row | None, new: Row | None) -> None:
+        """Have the steps of a plan read again whose needs this change of an item may change."""
+        changed = []
+        if node in self._waiting and step_order.may_pass_on_other_needs(old, new):
+            changed.append(node)
+        if old and new and (old.parent, old.is_ordered) != (new.parent, new.is_ordered):
+            below = list(self.subtree(node))
+            self._changed.update(it for it in below if it in self._rows and self._rows[it].needs)
+            changed += below
+        for item in changed:
+            for later in self._waiting.get(item, ()):
+                if self._rows[later].is_open and step_order.is_step(self.store, later):
+                    self._changed.add(later)
 
     def _affected(self, node: WorknodeId, old: Row | None, new: Row | None) -> set[WorknodeId]:
         """

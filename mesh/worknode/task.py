@@ -50,6 +50,7 @@ from mesh.worknode.urgency import PRIORITY_DEFAULT, URGENCY_BITS, urgency_of
 #: A timestamp and an operation's index order all creations.
 _CREATION_BITS: Final = 64 + DOT_INDEX_BITS
 ORDER_BITS: Final = URGENCY_BITS + _CREATION_BITS
+_IN_ORDER: Final = "in_order"
 RETRY_MS_MAX: Final = 3_600_000
 #: A status can arrive before the result or claim that caused it. The task is not offered for this
 #: long, in ms, while that entry is on its way. A guess: one round of anti-entropy.
@@ -136,6 +137,7 @@ class Row:
     #: The timestamps of its gate definitions, so that a change to them changes the row.
     gates: tuple[int, ...]
     is_plan: bool
+    is_ordered: bool
     #: The stage, if a delivery or a question decides it: review, landing or needs_answer.
     parked: Stage | None
     is_duplicated: bool
@@ -169,6 +171,12 @@ class Row:
         """
         urgency = urgency_of(self.since_ms, self.priority, self.due_ms, now_ms)
         return urgency << _CREATION_BITS | self.creation
+
+
+def is_ordered(store: Store, node: WorknodeId) -> bool:
+    """Whether *node* is the folder of a list that was imported with `--in-order`."""
+    cell = store.cell(node, (NS_PLAIN, _IN_ORDER, REGISTER))
+    return isinstance(cell, RegisterCell) and cell.value is True
 
 
 def row_of(store: Store, node: WorknodeId) -> Row | None:
@@ -220,6 +228,7 @@ def row_of(store: Store, node: WorknodeId) -> Row | None:
         respects_assignees=respects_assignees if isinstance(respects_assignees, bool) else None,
         gates=tuple(sorted(cell.hlc for _, cell in gate_cells(record))),
         is_plan=kind == "plan",
+        is_ordered=_register(cells, _IN_ORDER) is True,
         parked=_parked(stops, state, history),
         has_budget=(*BUDGET, REGISTER) in cells,
         is_goal=is_goal(record),

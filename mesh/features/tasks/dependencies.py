@@ -19,6 +19,7 @@ from mesh.operations.context import Context
 from mesh.worknode.files import INTERNAL_ROLES, file_record, files_of, is_internal
 from mesh.worknode.names import short_id, title_of
 from mesh.worknode.resolve import resolve
+from mesh.worknode.step_order import is_step
 from mesh.worknode.text import Json, id_text
 from mesh.worknode.view import WorknodeSummary, kind_of
 
@@ -76,6 +77,9 @@ async def remove(context: Context, args: DepRemoveArgs) -> WorknodeSummary:
         await update_sets(context, task_id, remove=(("depends_on", id_text(other)),))
     if (row := context.node.tasks.row(other)) and task_id in row.blocks:
         await update_sets(context, other, remove=(("blocks", id_text(task_id)),))
+    if is_step(context.node.replica.store, task_id) and other in context.node.tasks.needs(task_id):
+        # A skipped step passes it on, so there is no link to remove.
+        await update_sets(context, task_id, add=(("waived", id_text(other)),))
     return await show(context, {"node": args["node"], "work_log": False})
 
 
