@@ -27,6 +27,7 @@ BENCHMARKS = (
     "interfaces",
     "claims",
     "task_cost",
+    "tiny_tasks",
     "transfer",
     "consensus",
     "months",
