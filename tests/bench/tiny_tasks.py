@@ -4,7 +4,8 @@ The CPU time of a tiny task with `map` and `serve`, beside Celery and DBOS.
 Each system submits tasks that double a number, runs 20 at a time in threads, and collects the
 results. The figure is the CPU time of all its processes, after a first batch has warmed them up.
 The mesh runs on one node, and its figure includes indexing. Celery uses Redis with a sync for each
-write, and acknowledges a task after its run. DBOS uses its default, a SQLite file. Expected: O(1).
+write, prefetches without limit, and acknowledges a task after its run. DBOS uses its default, a
+SQLite file. Expected: O(1).
 """
 
 from __future__ import annotations
@@ -66,7 +67,6 @@ def _celery(socket: str) -> tuple[Any, Any]:
     from celery import Celery
 
     app = Celery(broker=f"redis+socket://{socket}", backend=f"redis+socket://{socket}")
-    # With a limit on prefetching, a pool of threads pauses for seconds between batches.
     app.conf.update(task_acks_late=True, worker_prefetch_multiplier=0)
     return app, app.task(double, name="double")
 
