@@ -32,6 +32,7 @@ def gitlab(keys="", rest=""):
 TAKEN = {
     "a condition that always holds": (step("if", "${{ !cancelled() }}"), "go vet"),
     "the only branch": (workflow("go vet", on={"push": {"branches": ["main"]}}), "go vet"),
+    "accents, read in an ASCII locale": (gitlab(rest="# caf\udcc3\udca9"), "go vet"),
     "a called workflow": (CALLED | jobs(a={"uses": f"./{OTHER}"}), "go vet"),
     "a job's variables": (workflow("go vet", env={"GOFLAGS": "-a -b"}), "GOFLAGS='-a -b' go vet"),
     "not the address of a service": (
