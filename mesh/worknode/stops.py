@@ -211,17 +211,29 @@ def _questions(store: Store, task: WorknodeId, status: str) -> list[Stop]:
     ]
 
 
-def _is_requeued(history: History, entry: int) -> bool:
-    """Whether a caller who had seen the question in *entry* has let the task go on without it."""
-    asked = [it for it in history.of(Mirrored) if dot_entry(it.dot) == entry]
-    marks = _marks(history.record)
-    for decision in history.of(Decided):
-        is_answer = dot_entry(decision.dot) in marks
-        is_started = isinstance(decision, SetAside) and decision.status not in {"blocked", *ENDED}
-        goes_on = isinstance(decision, Queued) or is_started
-        if goes_on and not is_answer and any(map(decision.saw, asked)):
-            return True
+def _is_requeued(history: History, question_entry: int) -> bool:
+    """
+    Whether a caller who had seen a question has let the task go on without an answer.
+
+    `mesh reopen` does that, and leaves the question in the set. A decision can tell only which
+    facts it had seen, so the fact that set the status `blocked` in the question's entry stands in.
+    """
+    for blocking in history.of(Mirrored):
+        if dot_entry(blocking.dot) == question_entry:
+            return any(decision.saw(blocking) for decision in _decisions_to_go_on(history))
     return False
+
+
+def _decisions_to_go_on(history: History) -> Iterator[Decided]:
+    """Yield the decisions that queued or started a task, and left the set as it was."""
+    entries_that_changed_the_set = _marks(history.record)
+    for decision in history.of(Decided):
+        if dot_entry(decision.dot) in entries_that_changed_the_set:
+            # An answer also queues the task, but has removed exactly the questions that it saw.
+            continue
+        is_started = isinstance(decision, SetAside) and decision.status not in {"blocked", *ENDED}
+        if is_started or isinstance(decision, Queued):
+            yield decision
 
 
 def _other_stops(store: Store, item: WorknodeId, status: str) -> set[Stop]:
@@ -235,7 +247,7 @@ def _other_stops(store: Store, item: WorknodeId, status: str) -> set[Stop]:
 def _counts_by_set(store: Store, item: WorknodeId, status: str) -> bool:
     """Whether the last write of the registers that show a pause has a mark."""
     record = _record(store, item)
-    if status == "paused" or shows_in_status(store, item):
+    if _pauses_by_status(store, item, status):
         return _is_marked(store, record, _PAUSE, _STATUS)
     return _is_marked(store, record, _PAUSE)
 
@@ -352,6 +364,17 @@ def _set_writes(
 
 
 # -- the registers of older nodes -----------------------------------------------------------------
+#
+# They read a question if `_question` has its text and the status is `blocked`. They tell the pauses
+# apart by the shape of `_pause`, which shows the first of these that stands:
+#
+#   FollowUp           {"by_status": false, "follow_up": true}
+#   Proposed           {"by_status": false}
+#   Paused or Braked   {"by_status": …, "status": …, "agents_max": …}
+#
+# The brake adds `"now": true` to any shape. `status` and `agents_max` are what a resume restores.
+# With `by_status`, as on a project, the pause lasts only while the status is `paused`. That status
+# is also a pause by itself.
 
 
 def has_marks(record: Worknode) -> bool:
@@ -426,6 +449,7 @@ def _show_question(writer: HistoryWriter, text: str | None) -> list[Write]:
     writes = [SetRegister(writer.task, *_QUESTION[:2], text), *_mark(writer)]
     if text is None:
         return writes
+    # This status comes with a `Mirrored` fact, so it decides nothing and lifts no cancellation.
     return [*writer.marked("blocked"), *writes]
 
 
@@ -445,26 +469,34 @@ def _shown_pauses(pause: Json, status: str) -> set[Stop]:
 
 def _pause_registers(store: Store, item: WorknodeId, stops: set[Stop]) -> tuple[Json, str]:
     """Return the value of `_pause` and the status by which older nodes read *stops*."""
-    record, status = _record(store, item), _status(store, item)
-    by_status, pause = shows_in_status(store, item), _value(record, _PAUSE)
-    if by_status and Cancelled() in stops:
-        unpaused = CANCELLED
-    elif status != "paused":
-        unpaused = status
-    elif isinstance(pause, dict) and pause.get("status") != "paused":
-        unpaused = str(pause.get("status") or "")
-    else:
-        unpaused = "active"
+    unpaused = _unpaused_status(store, item, stops)
     brake = {"now": True} if Braked() in stops else {}
     if FollowUp() in stops:
         return {"by_status": False, "follow_up": True, **brake}, unpaused
     if Proposed() in stops:
         return {"by_status": False, **brake}, unpaused
-    if brake or Paused() in stops:
-        by_status = by_status or status == "paused"
-        restored = {"status": unpaused or None, "agents_max": claims_max(record)}
-        return {"by_status": by_status, **restored, **brake}, "paused" if by_status else status
+    if Paused() in stops or Braked() in stops:
+        by_status = _pauses_by_status(store, item, _status(store, item))
+        restored = {"status": unpaused or None, "agents_max": claims_max(_record(store, item))}
+        return {"by_status": by_status, **restored, **brake}, "paused" if by_status else unpaused
     return None, unpaused
+
+
+def _pauses_by_status(store: Store, item: WorknodeId, status: str) -> bool:
+    """Whether the status shows an item's pause. On any kind, a caller may have set it by hand."""
+    return status == "paused" or shows_in_status(store, item)
+
+
+def _unpaused_status(store: Store, item: WorknodeId, stops: set[Stop]) -> str:
+    """Return the status that an item has once it is resumed."""
+    if Cancelled() in stops and shows_in_status(store, item):
+        return CANCELLED
+    if (status := _status(store, item)) != "paused":
+        return status
+    pause = _value(_record(store, item), _PAUSE)
+    if isinstance(pause, dict) and pause.get("status") != "paused":
+        return str(pause.get("status") or "")
+    return "active"
 
 
 def _show_pauses(writer: HistoryWriter, stops: set[Stop]) -> list[Write]:

@@ -46,6 +46,7 @@ async def after(start, schedule="", names="ab"):
         ("incidents", "a:land b:cancel ab:meet a:agent-comment"),
         ("cancelled-project", "a:cancel-project b:pause-project b:resume-project"),
         ("cancelled-project", "b:land a:cancel-project ab:meet a:pause-project a:resume-project"),
+        ("archives", "b:land a:archive a:archive-project"),
         # StackStorm 4369: two resumes. Sim 3081, Elsa 7424: a resume right after the pause.
         ("paused", "a:resume b:resume"),
         ("pauses", "a:pause a:resume a:land"),

@@ -66,11 +66,11 @@ def _cancellation(context: Context, project: WorknodeId) -> list[Write]:
 
 def _archiving(context: Context, item: WorknodeId) -> list[Write]:
     store = context.node.replica.store
-    if not (tasks := withdrawals.noted_tasks(store, item)):
-        return []
+    tasks = withdrawals.noted_tasks(store, item)
     # A task that was moved here may be outside the scope of the caller's grant.
     covered = filter(permission_filter(context, ARCHIVE | COMMENT | WRITE), tasks)
     incidents = {task: names for task in covered if (names := _named(context, task))}
+    # Without a response of its own, the archiving would pass for an older node's.
     responses = [_response(task, names) for task, names in {item: [], **incidents}.items()]
     return [
         *responses[:_RESPONSES_MAX],
