@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import inspect
 import math
 import os
 import signal
 import threading
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
-from anyio import to_thread
 from anyio.from_thread import BlockingPortal
 
 from mesh.api.sdk.errors import log_warning
@@ -86,7 +86,6 @@ class Server:
         self._session, self._work, self._handler = session, work, handler
         self._is_async = any(map(inspect.iscoroutinefunction, (handler, type(handler).__call__)))
         self._free, self._freed = jobs, anyio.Event()
-        self._threads = anyio.CapacityLimiter(jobs)
         self._scope, self._ended = anyio.CancelScope(), anyio.Event()
         self._loop_thread = threading.current_thread()
         self._error: BaseException | None = None
@@ -102,6 +101,8 @@ class Server:
                         for _ in range(min(self._free, _REQUESTS_MAX)):
                             group.start_soon(self._guarded, self._take, group)
                     signals.cancel_scope.cancel()
+        except* KeyboardInterrupt:
+            self._error = KeyboardInterrupt()
         finally:
             self._session.state.servers.discard(self)
             self._ended.set()
@@ -165,17 +166,31 @@ class Server:
         self._give_back(1)
 
     async def _handle(self, task: ClaimedTask) -> None:
-        if self._is_async:
-            result = self._handler(task)
-        else:
-            result = await to_thread.run_sync(
-                self._handler, task, abandon_on_cancel=True, limiter=self._threads
-            )
+        result = self._handler(task) if self._is_async else await self._in_thread(task)
         if inspect.isawaitable(result):
             with task.interruptible():
                 result = await result
         if result is not None and not task.is_interrupted:
             task.result = result
+
+    async def _in_thread(self, task: ClaimedTask) -> Any:
+        # Trio's cache of daemon threads works under any event loop. Under asyncio, those of anyio
+        # would keep the program from exiting until the handler has returned.
+        from trio.lowlevel import start_thread_soon  # noqa: PLC0415 - slow to import
+
+        outcomes: list[Any] = []
+        returned = anyio.Event()
+
+        def deliver(outcome: object) -> None:
+            outcomes.append(outcome)
+            with suppress(RuntimeError):  # `serve` has ended.
+                self._portal.start_task_soon(returned.set)
+
+        start_thread_soon(
+            partial(contextvars.Context().run, self._handler, task), deliver, "mesh job"
+        )
+        await returned.wait()
+        return outcomes[0].unwrap()
 
     def _call(self, function: Callable[..., Awaitable[Any]], *args: Any, **more: Any) -> Any:
         # A plain handler, such as a lambda, may have passed its task on to a coroutine.
