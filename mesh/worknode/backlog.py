@@ -217,7 +217,7 @@ class Backlog:
         query.
         """
         self._advance(now_ms)
-        full = self.full()
+        full = self.full(with_promised=True)
         named = self._order if regions is None else regions
         orders = [self._order[name] for name in named if name in self._order]
         lasts = [reversed(order) if from_last else order for order in orders]
@@ -318,10 +318,11 @@ class Backlog:
         lifetime_s = self.default_lifetime_s(node)
         return None if lifetime_s is None else row.since_ms + 1_000 * lifetime_s
 
-    def full(self) -> frozenset[WorknodeId]:
+    def full(self, *, with_promised: bool = False) -> frozenset[WorknodeId]:
         """
         Return the items whose subtrees are at their limit of concurrently claimed tasks.
 
+        *with_promised* also counts the tasks that this node's workers are about to claim.
         Cost: O(parents of claimed tasks).
         """
         if not self._limited:
@@ -331,6 +332,9 @@ class Backlog:
         for parent, tasks in self._held_below.items():
             if self._is_in_tree(parent):
                 held.update(dict.fromkeys((parent, *ancestors_of(self.store, parent)), len(tasks)))
+        for task in self.promised if with_promised else ():
+            if (row := self.row(task)) is not None and row.holder is None:
+                held.update(ancestors_of(self.store, task))
         return frozenset(at for at in self._limited if held[at] >= (self._rows[at].slots or 0))
 
     def budgeted(self) -> list[WorknodeId]:

@@ -29,6 +29,7 @@ from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import is_hard
+from mesh.features.tasks import takers
 from mesh.features.tasks.attempt_end import perform_all
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.features.tasks.eligibility import REPAIR, REVERT, Eligibility, TaskFilter
@@ -114,11 +115,15 @@ async def take(context: Context, args: LoopTakeArgs) -> Taken:
     await refresh_backlog(node, TimeSlices(node))
     await node.settled()
     await note_worker(context, args["under"], process)
+    if process is not None:
+        takers.note_loop(context, process, TaskFilter.of(args))
     wanted = defaults(OPERATIONS["worker_claim"].arguments)
     wanted.update({name: value for name, value in args.items() if name in wanted})
     note = partial(context.services.get(_Owners).note, context, _Owner(process, args["request"]))
     loop = Loop(note, partial(_suits_a_handler, context) if args["handler"] else None)
     tasks, is_empty = await claim_several(context, wanted, args["count"], loop)
+    if is_empty:
+        takers.forget_loops(node, process, TaskFilter.of(args))
     if tasks and (mark := loop_writes(node.replica, context.session)):
         with suppress(Denied):
             await context.submit(mark)

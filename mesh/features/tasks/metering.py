@@ -25,6 +25,7 @@ from mesh.features.policy.budget_shares import WORKERS, BudgetShares, silence_s_
 from mesh.features.policy.budgets import usage_report
 from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
 from mesh.features.policy.spending import hard_budgets, is_hard, spending_on
+from mesh.features.tasks import takers
 from mesh.features.tasks.claim_outcomes import claim_state
 from mesh.features.tasks.run_stops import stop_reason
 from mesh.node.node import Node
@@ -85,6 +86,7 @@ async def note_worker(context: Context, under: str | None, process: Process | No
 async def leave(context: Context, _: WorkerLeaveArgs) -> None:
     """Give back the shares of the calling worker, and of those that died before it."""
     workers, own = _workers(context.node), process_in(context.session)
+    takers.forget_loops(context.node, own)
     for text in list(workers):
         if (process := read_process(text)) is None or process == own or not is_running(process):
             del workers[text]

@@ -40,6 +40,7 @@ _FIELD: Final = "_workers"
 _CRITERIA: Final = ("under", "skills", "respect_assignees", "repository", "repairs", "runs_agent")
 #: A machine with more workers, or longer filters, counts as unknown. So it fits in one field.
 _CHARACTERS_MAX: Final = 4_000
+_LOOPS_MAX: Final = 256
 #: A worker that ends sooner costs no log entries. A guess.
 PUBLISH_AFTER_MS: Final = 30_000
 #: The reasons that depend on the worker, and do not end by themselves.
@@ -63,6 +64,8 @@ class _Request(NamedTuple):
 @define
 class _Requests:
     by_process: dict[Process, _Request] = field(factory=dict)
+    #: The SDK's loops, of which a process may have several, the oldest first.
+    loops: dict[tuple[Process, TaskFilter], _Request] = field(factory=dict)
 
 
 def note_request(context: Context, args: Mapping[str, Any]) -> None:
@@ -72,13 +75,32 @@ def note_request(context: Context, args: Mapping[str, Any]) -> None:
         known[process] = _Request(context.session, TaskFilter.of(args), context.node.now().mono_ms)
 
 
+def note_loop(context: Context, process: Process, task_filter: TaskFilter) -> None:
+    loops = context.services.get(_Requests).loops
+    request = _Request(context.session, task_filter, context.node.now().mono_ms)
+    loops.setdefault((process, task_filter), request)
+    if len(loops) > _LOOPS_MAX:
+        del loops[next(iter(loops))]
+
+
+def forget_loops(node: Node, process: Process | None, only: TaskFilter | None = None) -> None:
+    loops = node.services.get(_Requests).loops
+    for key in [key for key in loops if key[0] == process and only in {None, key[1]}]:
+        del loops[key]
+
+
 def _own(node: Node) -> list[_Request | None]:
     """Return this machine's workers; None for one that has not asked since the node started."""
     requests = node.services.get(_Requests)
     known = requests.by_process = {p: it for p, it in requests.by_process.items() if is_running(p)}
+    requests.loops = {key: it for key, it in requests.loops.items() if is_running(key[0])}
     listed = {worker.process for worker in registrations(node.home.path)}
     unknown = [None for process in listed - known.keys() if is_running(process)]
-    return [*(it for it in known.values() if not it.task_filter.checks), *unknown]
+    return [
+        *(it for it in known.values() if not it.task_filter.checks),
+        *requests.loops.values(),
+        *unknown,
+    ]
 
 
 async def publish(node: Node) -> None:

@@ -21,7 +21,9 @@ from mesh.api import calls
 from mesh.api.sdk.connection import Request, SocketSession
 from mesh.features.policy.budget_shares import workers_of
 from mesh.features.tasks import claims, loops, worker_queue
-from mesh.worknode.text import id_text
+from mesh.features.tasks.takers import Takers
+from mesh.operations.context import Context
+from mesh.worknode.text import id_bytes, id_text
 from tests.acceptance.machine import wait_until
 from tests.mesh.api.sdk.test_connection import served
 from tests.mesh.api.sdk.test_embedded import running
@@ -313,6 +315,16 @@ async def test_loops_have_a_share_of_hard_budgets_until_their_session_closes(tmp
         assert [*map(id_text, workers_of(node, node.node_key).values())] == [top.id]
         await node.leave()
         assert workers_of(node, node.node_key) == {}
+
+
+async def test_reports_know_which_tasks_a_loop_would_take(tmp_path):
+    async with running(tmp_path) as node:
+        waiting = [await node.create(title) for title in "ab"][-1]
+        context = Context(node, is_running=True)
+        await anext(node.work())
+        assert Takers(context).refusals(id_bytes(waiting.id)) is None
+        await node.leave()
+        assert Takers(context).refusals(id_bytes(waiting.id)) == []
 
 
 def test_a_task_file_ends_the_loop_rather_than_fail_every_task(tmp_path):
