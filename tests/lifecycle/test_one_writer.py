@@ -34,6 +34,23 @@ def lifecycle_writes(text):
                 yield item
 
 
+def test_the_writers_offer_no_alias_for_a_bare_write():
+    """Whatever they offer to other modules goes through `HistoryWriter.fact`."""
+    nodes = [node for name in WRITERS for node in ast.walk(ast.parse((SOURCE / name).read_text()))]
+    functions = {node.name: node for node in nodes if isinstance(node, ast.FunctionDef)}
+
+    def reached(name):
+        names = [name]
+        for each in names:
+            calls = (node for node in ast.walk(functions[each]) if isinstance(node, ast.Call))
+            called = {ast.unparse(call.func).rpartition(".")[2] for call in calls}
+            names += called.intersection(functions).difference(names)
+        return names
+
+    public = [name for name in functions if not name.startswith("_")]
+    assert [name for name in public if "fact" not in reached(name)] == ["history"]
+
+
 def test_no_other_module_writes_the_lifecycle():
     texts = {path.relative_to(SOURCE).as_posix(): path.read_text() for path in SOURCE.rglob("*.py")}
     writing = {name: text for name, text in texts.items() if "mesh.core.writes" in text}

@@ -66,7 +66,3 @@ def _is_agents_session(session: str) -> bool:
         return True
     name = session.removeprefix(sessions.DETECTED_PREFIX)
     return sessions.is_detected(session) and ":" in name and name.startswith(AGENT_PROGRAMS)
-
-
-def is_agent(context: Context) -> bool:
-    return not is_person(context)

@@ -72,7 +72,9 @@ class Ending(NamedTuple):
 ENDINGS: Final = (
     # A late return of an old delivery leaves the fix that was delivered meanwhile.
     Ending((Delivered,), by=(Delivered, Returned, Queued), which=has_seen_it),
-    # If one reviewer rejects a delivery while another approves it, it is rejected.
+    # If one reviewer rejects a delivery while another approves it, it is rejected. But on a task
+    # without a target, the last approval comes with `Accepted`: the task is done, and flagged if
+    # the rejection was a person's.
     Ending((Delivered,), by=(Rejected,), which=names_it),
     # Whoever decides on one delivery has passed over its rivals, so none of them moves up.
     Ending((Delivered,), by=(Rejected, Planned, Judged), which=has_surely_seen_it),

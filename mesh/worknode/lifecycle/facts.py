@@ -74,10 +74,6 @@ class Approved(Fact):
     by: str | None
     tests_reason: str | None
 
-    @property
-    def data(self) -> Mapping[str, Json]:
-        return {"by": self.by}
-
 
 @frozen
 class Rejected(Fact):

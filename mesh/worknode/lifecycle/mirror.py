@@ -18,8 +18,9 @@ from mesh.worknode.lifecycle.encoding import Kind
 from mesh.worknode.lifecycle.facts import Accepted, Cancelled
 from mesh.worknode.lifecycle.history import History
 from mesh.worknode.lifecycle.status import standing_status
-from mesh.worknode.lifecycle.writer import REASON, HistoryWriter, status_write
+from mesh.worknode.lifecycle.writer import REASON, HistoryWriter
 from mesh.worknode.record import CLOSED
+from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import CANCELLED, COMPLETED, FAILED
 from mesh.worknode.text import from_json, to_json
 
@@ -50,8 +51,11 @@ def _status_writes(writer: HistoryWriter, history: History, released: History) -
         # The stored reason is that of a completion which does not stand.
         cancellation = history.cancellation
         reason = cancellation.reason if isinstance(cancellation, Cancelled) else None
-        return [status_write(task, status), SetRegister(task, NS_PLAIN, REASON, from_json(reason))]
-    return [] if is_shown else [status_write(task, status)]
+        return [
+            SetRegister(task, *STATUS, status),
+            SetRegister(task, NS_PLAIN, REASON, from_json(reason)),
+        ]
+    return [] if is_shown else [SetRegister(task, *STATUS, status)]
 
 
 def _result_writes(writer: HistoryWriter, history: History) -> list[Write]:
@@ -62,7 +66,7 @@ def _result_writes(writer: HistoryWriter, history: History) -> list[Write]:
         return []
     if state.is_ended:
         # An ended task cannot be claimed. The next pass writes the result.
-        return [status_write(task, "in_progress")]
+        return [SetRegister(task, *STATUS, "in_progress")]
     claim = ClaimTask(task, 0, over=state.holder.at if state.holder else None)
     return [claim, FinishTask(task, ok=True, account=history.result_of(history.current))]
 

@@ -1,4 +1,12 @@
-"""A task's status: as replay gives it, and as its history does."""
+"""
+A task's status, of which there are three.
+
+- The *register* `status` holds the last value that was written.
+- The *replayed* status follows from all claims, results and written statuses in the order of the
+  clock. Until a task is first claimed, it is the register's. `status_of` returns it.
+- The *standing* status follows from the facts, and decides the stage. It differs from the replayed
+  one after a race, until `mirror` has repaired that. `standing_status` returns it.
+"""
 
 from __future__ import annotations
 
@@ -42,13 +50,17 @@ def standing_status(history: History) -> str:
 def _is_outdated(replayed: str, history: History) -> bool:
     """Whether the status by the clock is wrong for a task that is neither done nor cancelled."""
     if replayed == FAILED:
-        # Two machines that return one delivery count two failures, perhaps after the next delivery.
-        is_out_of_retries = history.state.status in FREE
-        return is_out_of_retries and bool(history.stored) and history.current is not None
+        is_declared_failed = history.state.status == FAILED
+        if is_declared_failed or not history.stored:
+            return False
+        # It is out of retries. But two machines that return one delivery count two failures,
+        # perhaps after the next delivery, which must still get its turn.
+        return history.current is not None
     if replayed == "in_progress":
         if history.state.holder or is_plain(history.record):
             return False
-        # The delivery that has set this status may have ended since.
+        # Nobody holds it. A caller who set this status meant it. If it only came with a delivery,
+        # it lasts as long as a delivery is current.
         return history.is_status_incidental
     return replayed in CLOSED
 

@@ -31,17 +31,11 @@ from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS, Store
 from mesh.worknode.task_state import CANCELLED, COMPLETED, FREE
 from mesh.worknode.text import Json, from_json
-from mesh.worknode.view import kind_of
 
 #: The items below a task that its cancellation reads. With more, the clock decides what came later.
 _BELOW_MAX: Final = 2_000
 REASON: Final = "close_reason"
 _REASON_CHARACTERS_MAX: Final = 4_000
-
-
-def status_write(item: WorknodeId, status: Value) -> Write:
-    """Return a caller's decision on a status. `Context.submit` adds its fact, by `explain`."""
-    return SetRegister(item, *STATUS, status)
 
 
 def _reason_in(batch: Sequence[Write]) -> str | None:
@@ -81,6 +75,9 @@ class HistoryWriter:
     def _set(self, name: str, value: Json, ns: int = NS_PLAIN) -> Write:
         return SetRegister(self.task, ns, name, from_json(value))
 
+    def _status(self, status: Value) -> Write:
+        return SetRegister(self.task, *STATUS, status)
+
     def _is_tracked(self) -> bool:
         """Whether the task has facts, a target or gates, or is a goal."""
         record = self.store.worknodes[self.task]
@@ -100,7 +97,7 @@ class HistoryWriter:
         ]
         if REVIEWED in document["needs"] or target:
             # Older nodes offer a pending task as soon as it has no open check.
-            writes.append(status_write(self.task, "in_progress"))
+            writes.append(self._status("in_progress"))
         return writes
 
     def reviewed(self, name: Verdict, by: str, findings: Sequence[str], **more: str) -> list[Write]:
@@ -139,7 +136,7 @@ class HistoryWriter:
             # Only the register had it, which `legacy` does not read beside a fact.
             number = member(self.history.register(LAND), "round")
             fact = self.fact(Kind.DELIVERED, document=document, round=number)
-        return [*fact, status_write(self.task, "in_progress"), *self._shown(document)]
+        return [*fact, self._status("in_progress"), *self._shown(document)]
 
     def _shown(self, document: Json) -> list[Write]:
         attempt = AddToSet(self.task, NS_PLAIN, DELIVERED_ATTEMPTS, document.get("attempt"))
@@ -154,10 +151,11 @@ class HistoryWriter:
 
     def decided(self, status: Value, reason: str | None = None) -> list[Write]:
         """Set a status as the caller's decision. An item that is no task gets no fact."""
-        is_task = kind_of(self.store, self.task) in CLAIMABLE
+        creation = self.store.creation(self.task)
+        is_task = creation is not None and creation[1].kind in CLAIMABLE
         fact = self._decision(status, reason) if is_task else []
         why = [self._set(REASON, reason)] if reason else []
-        return [*fact, status_write(self.task, status), *why]
+        return [*fact, self._status(status), *why]
 
     def queued(self) -> list[Write]:
         return self.decided("pending")
@@ -170,21 +168,21 @@ class HistoryWriter:
         # Without a fact, `blocked` could later be read as a decision, even on a plain task.
         needs_fact = status == "blocked" or self._is_tracked()
         fact = self.fact(Kind.MIRRORED) if needs_fact else []
-        return [*fact, status_write(self.task, status)]
+        return [*fact, self._status(status)]
 
     def created(self) -> list[Write]:
         """Open a task that another machine may have created too, and already worked on."""
-        return [*self.fact(Kind.MIRRORED), status_write(self.task, "pending")]
+        return [*self.fact(Kind.MIRRORED), self._status("pending")]
 
     def dropped(self, *, is_stray: bool = False) -> list[Write]:
-        return [*self.fact(Kind.DROPPED, stray=is_stray), status_write(self.task, CANCELLED)]
+        return [*self.fact(Kind.DROPPED, stray=is_stray), self._status(CANCELLED)]
 
     def rejected(self) -> list[Write]:
         """Cancel a subtask along with its breakdown."""
-        return [*self.fact(Kind.DECIDED, status=CANCELLED), status_write(self.task, CANCELLED)]
+        return [*self.fact(Kind.DECIDED, status=CANCELLED), self._status(CANCELLED)]
 
     def undropped(self) -> list[Write]:
-        return [*self.fact(Kind.UNDONE), status_write(self.task, "pending")]
+        return [*self.fact(Kind.UNDONE), self._status("pending")]
 
     def explain(self, batch: Sequence[Write]) -> list[Write]:
         """Return the facts that *batch* lacks for a result, or for a status set as any field."""
@@ -241,7 +239,7 @@ class HistoryWriter:
     def planned(self, decision: Mapping[str, Json]) -> list[Write]:
         """Decide on the current breakdown. That ends it without using an attempt."""
         fact = self.fact(Kind.PLANNED, self.history.current, NS_PLAN, **decision)
-        return [*fact, self._set(DECISION, decision, NS_PLAN), status_write(self.task, "pending")]
+        return [*fact, self._set(DECISION, decision, NS_PLAN), self._status("pending")]
 
     def judged(self, verdict: Mapping[str, Json], *, is_person: bool) -> list[Write]:
         writes = self.fact(Kind.JUDGED, None, NS_PLAN if is_person else NS_WORK, **verdict)
@@ -257,4 +255,4 @@ class HistoryWriter:
         """After these writes, no released node completes the goal by its present subtasks."""
         cell = self.store.cell(self.task, (NS_PLAN, DECISION, REGISTER))
         decided = cell.hlc if isinstance(cell, RegisterCell) else None
-        return [self._set(COMPLETED_BY, decided), status_write(self.task, status)]
+        return [self._set(COMPLETED_BY, decided), self._status(status)]
