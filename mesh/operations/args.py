@@ -694,6 +694,11 @@ class LandingLeftOutArgs(TypedDict):
     diverges: bool
 
 
+class LandingPushArgs(TypedDict):
+    node: str
+    commit: str
+
+
 class LandingQueueArgs(TypedDict):
     branch: str
     repository: str | None

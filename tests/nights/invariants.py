@@ -232,6 +232,9 @@ class Judge:
             night.weakened.audit(view)
             night.changed_checks.audit(view, where)
             night.generated.audit(view, where)
+            # Nobody commits to a task's branch, or approves with notes.
+            left_out = [flag for flag in view["flags"] if flag["code"] == "left_out"]
+            self._require(not left_out, "only a person's work is flagged as left out", left_out)
         await night.corrections.audit(self.shown, files)
         await night.refusals.audit(files)
         self._require(

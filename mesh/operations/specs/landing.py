@@ -419,6 +419,15 @@ _STEPS: Final = (
         Argument("files", "texts", default=(), help="The files that conflict."),
     ),
     _write(
+        "landing_push",
+        "left_out:record_push",
+        "Record that a worker is pushing an agent's commit to the task's branch.",
+        _NO_TASK,
+        _TASK,
+        _text("commit", "The commit.", required=True),
+        answer="nothing",
+    ),
+    _write(
         "landing_left_out",
         "left_out:record",
         "Flag a task for a person's commit or review that has not landed with it.",

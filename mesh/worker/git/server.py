@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from attrs import define, field
 
 from mesh.core.branches import prefix_of, saved_branch
-from mesh.core.errors import Precondition, Unavailable
+from mesh.core.errors import MeshError, Precondition, Unavailable
 from mesh.worker.git import failures
 from mesh.worker.git.pre_push import PrePush
 from mesh.worker.git.process import Result
@@ -71,12 +72,15 @@ class ServerRemote:
     def obtain(self, client: Client, task: str, commit: str) -> bool:  # noqa: ARG002 - the interface
         return self.repository.has(commit)
 
-    def publish(self, client: Client, task: str, branch: str, commit: str) -> None:  # noqa: ARG002
+    def publish(self, client: Client, task: str, branch: str, commit: str) -> None:
         if refusal := self._refused.pop(commit, None):
             raise _change_refused(refusal)
         old = self.link.known(branch)
         if old == commit:
             return
+        # First, so that no lander takes the commit for a person's if it is never delivered.
+        with suppress(MeshError):
+            client.call("landing_push", {"node": task, "commit": commit})
         if old is not None and not self.repository.contains(commit, old):
             continued = self.repository.resolve(f"{CONTINUED}/{branch}")
             if continued is None or not self.repository.contains(continued, old):

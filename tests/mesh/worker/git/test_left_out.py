@@ -62,6 +62,29 @@ def test_it_is_flagged_once_whenever_it_was_pushed(worker, origin, monkeypatch, 
     assert causes(member) == []
 
 
+def test_a_rival_run_that_builds_on_the_delivery_is_not_flagged(worker, nodes):
+    member, rival = worker(branch="main"), worker("two", "bob", branch="main")
+    member.do(task := member.client.new("Cart"), "touch cart")
+    with nodes.cut_off("bob"):
+        rival.client.call("update", {"node": task, "set": [["status", "pending"]]})
+        rival.do(task, "touch more", Outcome.TASK_FAILED)
+        member.land()
+        assert flags(member, task)
+    assert flags(member, task) == causes(member) == []
+
+
+@pytest.mark.full
+def test_a_failed_run_elsewhere_does_not_hide_a_persons_commit(worker, nodes, origin):
+    member, rival = worker(branch="main"), worker("two", "bob", branch="main")
+    task = member.client.new("Cart")
+    with nodes.cut_off("bob"):
+        rival.do(task, "touch theirs", Outcome.TASK_FAILED)
+    member.do(task, "touch cart")
+    sh(check_out(origin, task), f"{FIX} --amend; git push -qf")
+    member.land()
+    assert causes(member) == ["left_out"]
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("outcome", [Outcome.DONE, Outcome.TASK_FAILED])
 def test_the_commit_of_a_rival_run_is_not_flagged(worker, nodes, outcome):
