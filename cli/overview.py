@@ -13,7 +13,7 @@ from cli.client.session import find_session
 from cli.output.policy import usage_line
 from cli.output.query import landing_counts
 from cli.output.render import elapsed, one_line, or_dash, seconds_since, short, table, truncate
-from cli.output.reporting import cause_lines
+from cli.output.reporting import cause_lines, stale_lines
 from mesh.core.errors import MeshError, NotFound, Unavailable
 from mesh.core.report_texts import by_machine
 
@@ -53,8 +53,9 @@ def text_of(
 
     The arguments are the results of `prime`, `backlog`, `causes` and `period_summary`.
     """
-    lines = [f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
-    if not data["running"]:
+    warning = stale_lines(summary or {})
+    lines = [*warning, f"{one_line(data['agent'])}, in the mesh {one_line(data['mesh'])}"]
+    if not data["running"] and not warning:
         lines.append("the node is not running, so nothing is synchronized: mesh up")
     urgent = list(cause_lines(cause for cause in causes if cause["needs_person"]))
     if len(urgent) > _URGENT_LINES_MAX:

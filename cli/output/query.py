@@ -8,7 +8,15 @@ from typing import Any, Final
 
 from cli.output.policy import budget_line, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
-from cli.output.reporting import cause_lines, fitted, flag_texts, plain, queues, task_lines
+from cli.output.reporting import (
+    cause_lines,
+    fitted,
+    flag_texts,
+    plain,
+    queues,
+    stale_lines,
+    task_lines,
+)
 from cli.output.tree import list_
 from mesh.core.durations import span
 from mesh.core.report_texts import counted, model_name, model_outcomes, progress
@@ -29,19 +37,20 @@ _LANDINGS: Final = {
 
 def report(data: dict[str, Any]) -> str:
     """Render `mesh report`: the goals, what needs a person, what is done or unusual, the cost."""
+    warning = stale_lines(data)
     if "queues" in data:
-        return queues(data["queues"])
+        return "\n".join([*warning, queues(data["queues"])])
     # Older nodes send no `work`, and count checks as tasks.
     work = data.get("work", data)
     percent = "" if work["percent"] is None else f", {work['percent']} % done"
     counts = work["by_stage"] if "by_stage" in work else data["by_status"]
     when = f" since {data['since'][:10]}" if data["since"] else ""
-    lines = [f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
+    lines = [*warning, f"{plain(data['of']['title'])}: {counted(work['tasks'], 'task')}{percent}"]
     lines += [progress(work)] if "work" in data and work["tasks"] else []
     lines += _goals(data, when)
     # Still older ones send neither `causes` nor the account of landings.
     if "causes" in data:
-        lines += _causes(data["causes"], _behind(work))
+        lines += _causes(data["causes"], _behind(work), is_stale=bool(warning))
     else:
         lines += _failed(data.get("failed", []), counts.get("failed", 0))
     lines += ["", f"done{when}: {work['finished']}{landing_counts(data)}"]
@@ -99,14 +108,14 @@ def _remarks(title: str, remarks: list[tuple[dict[str, Any], str]]) -> list[str]
     return ["", f"{title}:", *lines] if lines else []
 
 
-def _causes(causes: list[dict[str, Any]], behind: list[str]) -> list[str]:
+def _causes(causes: list[dict[str, Any]], behind: list[str], *, is_stale: bool) -> list[str]:
     ranked = sorted(
         causes, key=lambda cause: (not cause["is_alert"], -(cause.get("holds_up") or 0))
     )
     urgent = list(cause_lines((c for c in ranked if c["needs_person"]), "  "))
     others = list(cause_lines((c for c in ranked if not c["needs_person"]), "  "))
     lines = ["", "needs a person:", *urgent] if urgent else []
-    lines += behind if urgent or behind else ["", "nothing needs a person"]
+    lines += behind if urgent or behind or is_stale else ["", "nothing needs a person"]
     return lines + (["", "waiting:", *others] if others else [])
 
 

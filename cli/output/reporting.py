@@ -27,6 +27,18 @@ _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*[A-Za-z]")
 _UNPRINTED: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
+def stale_lines(view: Mapping[str, Any]) -> list[str]:
+    """Return the warning with which a view begins if it may be out of date."""
+    # Older nodes do not send it.
+    if not (stale := view.get("stale")):
+        return []
+    lines = [f"warning: {stale['message']}"]
+    if stale["as_of"]:
+        age = elapsed(seconds_since(stale["as_of"]))
+        lines.append(f"  its latest news from another machine is {age} old")
+    return [*lines, f"  → {stale['hint']}", ""]
+
+
 def brief_message(text: str) -> str:
     """Fit a message into a line. Of several lines, the last often has the error itself."""
     first, *rest = [*filter(None, map(plain, text.splitlines()))] or [""]

@@ -17,7 +17,7 @@ from cli.output.render import (
     table,
     truncate,
 )
-from cli.output.reporting import wait_lines
+from cli.output.reporting import stale_lines, wait_lines
 from mesh.core.report_texts import by_machine
 
 _COMMIT_CHARACTERS: Final = 10
@@ -349,7 +349,7 @@ def unarchive(data: dict[str, Any]) -> str:
 
 
 def why(causes: list[dict[str, Any]]) -> str:
-    lines = []
+    lines = stale_lines(causes[0]) if causes else []
     for item in causes:
         indent = "  " * item["depth"]
         lines.append(

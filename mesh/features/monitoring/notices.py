@@ -203,6 +203,8 @@ def _report_lines(report: handlers.Report) -> Iterator[str]:
     urgent = [cause for cause in report["causes"] if cause["needs_person"]]
     urgent.sort(key=lambda cause: (not cause["is_alert"], -(cause["holds_up"] or 0)))
     since = (report["since"] or "")[:16].replace("T", " ")
+    if stale := report["stale"]:
+        yield f"warning: {stale['message']}"
     for goal in report["goals"][:_LISTED_MAX]:
         yield f"goal {_named(goal)}: {goal['judgement']['summary']}"
     yield f"done since {since} UTC: {report['work']['finished']}"
@@ -210,7 +212,10 @@ def _report_lines(report: handlers.Report) -> Iterator[str]:
         yield f"usage: {_usage(report['usage'])}"
     for model in report["models"][:_LISTED_MAX]:
         yield f"  {model_name(model)}: {_usage(model['usage'])}; {model_outcomes(model)}"
-    yield "needs a person:" if urgent else "nothing needs a person"
+    if urgent:
+        yield "needs a person:"
+    elif not stale:
+        yield "nothing needs a person"
     causes = (
         f"{by_machine(headline(c))}{'; ' * bool(c['holds_up'])}{holds_up(c['holds_up'] or 0)}"
         for c in urgent

@@ -29,6 +29,7 @@ from mesh.features.reporting.commits import (
 )
 from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
+from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.survey import Survey
 from mesh.features.reporting.waits import Wait, Waits
 from mesh.features.reporting.work import Work, work
@@ -72,6 +73,7 @@ class Explanation(shortcuts.Cause):
     """A line of `mesh why`."""
 
     wait: Wait | None
+    stale: Staleness | None
 
 
 class DiffView(patches.DiffView, DeliveryOutcome):
@@ -89,6 +91,7 @@ class Report(reports.Report[FinishedTask], Account):
 
     work: Work
     causes: list[Cause]
+    stale: Staleness | None
 
 
 class QueueReport(TypedDict):
@@ -96,6 +99,7 @@ class QueueReport(TypedDict):
 
     of: WorknodeRef
     queues: list[Queue]
+    stale: Staleness | None
 
 
 class PeriodSummary(summaries.PeriodSummary, Account):
@@ -104,6 +108,7 @@ class PeriodSummary(summaries.PeriodSummary, Account):
     outcomes: dict[str, DeliveryOutcome]
     #: The tasks in `done` that are checks of gates.
     checks: list[str]
+    stale: Staleness | None
 
 
 class CommitAudit(log_audit.AuditResult):
@@ -142,9 +147,10 @@ async def show(context: Context, args: ShowArgs) -> items.WorknodeDetails | Task
 
 
 async def why(context: Context, args: WhyArgs) -> list[Explanation]:
-    waits = Waits(context)
+    waits, stale = Waits(context), staleness(context)
     return [
-        {**line, "wait": _wait(waits, _id(line))} for line in await shortcuts.why(context, args)
+        {**line, "wait": _wait(waits, _id(line)), "stale": stale}
+        for line in await shortcuts.why(context, args)
     ]
 
 
@@ -160,8 +166,14 @@ async def list_causes(context: Context, args: CausesArgs) -> list[Cause]:
 
 async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
     replica, root = context.node.replica, context.subtree(args["node"])
+    # First, since the node may catch up while the rest is being read.
+    stale = staleness(context)
     if args["queue"]:
-        return {"of": reference(replica, root), "queues": await queues(context, root)}
+        return {
+            "of": reference(replica, root),
+            "queues": await queues(context, root),
+            "stale": stale,
+        }
 
     def finished(task: reports.FinishedTask) -> FinishedTask:
         outcome = outcome_of(replica, _id(task))
@@ -175,6 +187,7 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
     survey = await Survey.of(context, root)
     return {
         **counts,
+        "stale": stale,
         "work": await work(context, totals, survey),
         "causes": await causes(context, root, survey),
         **await account(context, root, _ms(counts["since"]), _ms(counts["until"])),
@@ -182,10 +195,12 @@ async def report(context: Context, args: ReportArgs) -> Report | QueueReport:
 
 
 async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSummary:
+    stale = staleness(context)
     summary = await summaries.period_summary(context, args)
     root, replica = context.subtree(args["under"]), context.node.replica
     return {
         **summary,
+        "stale": stale,
         **await account(context, root, _ms(summary["since"]), _ms(summary["until"])),
         "outcomes": {
             task["id"]: outcome_of(replica, _id(task)) for task in summary["done"]["tasks"]

@@ -35,8 +35,8 @@ _REPORT: Final = Operation(
     effect="read",
     help="Show what needs a person, what was done, and what it cost.",
     answer="`of, since, until, tasks, percent, by_status, finished, by, estimate_s, took_s, sums, "
-    "usage, last, failed, causes, landings, flagged, returned, work, models`, or with --queue "
-    "`of, queues`; `work` counts the tasks without the checks of gates; "
+    "usage, last, failed, causes, landings, flagged, returned, work, models, stale`, or with "
+    "--queue `of, queues, stale`; `work` counts the tasks without the checks of gates; "
     "`by` is a list of `who, is_agent, finished, took_s`; the tasks in "
     "`last` have `by, at, took_s, landed_on, landing, flags`, and those in `failed` a "
     "`reason`",

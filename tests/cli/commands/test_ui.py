@@ -147,6 +147,25 @@ def test_a_question_an_answer_a_rejection_an_approval_and_the_landing(
 
 
 @pytest.mark.full
+def test_a_node_that_is_cut_off_warns_until_it_has_caught_up(
+    driver: Browser, running: Machine, machine: Callable[[str], Machine]
+) -> None:
+    two = machine("two")
+    create(running, "Draw the logo")
+    two.ok("join", call(running, "invite")["ticket"], *LOOPBACK_ONLY)
+    two.ok("down")
+    running.ok("down")
+    address = free_address()
+    two.ok("up", "--listen", address)
+    page = Page(driver, call(two, "ui")["url"], "overview")
+    page.one(".stale", "reaches no other machine")
+    assert "Nothing needs you" not in page.texts('[aria-label="Inbox"]')[0]
+    running.ok("up", "--peer", address)
+    page.one('[aria-label="Inbox"]', "Nothing needs you")
+    assert not page.all(".stale")
+
+
+@pytest.mark.full
 def test_a_page_follows_another_node_and_survives_a_restart(
     driver: Browser, running: Machine, machine: Callable[[str], Machine]
 ) -> None:

@@ -1,7 +1,7 @@
 // Problems of the mesh, grouped into one line that expands.
 
 import { button, h } from './dom.js';
-import { duration, sentence } from './format.js';
+import { duration, sentence, time } from './format.js';
 import { background, perform, toTask } from './router.js';
 
 const ALERTS_MAX = 50;
@@ -11,6 +11,11 @@ const QUIET_S = 60;
 /** The problems that the health checks with these names have found. */
 export const healthProblems = (accept) => (background('health', 'health') ?? [])
   .filter(({ check }) => accept(check)).flatMap(({ problems }) => problems);
+
+/** The warning with which a view begins if the node may lack what other machines have done. */
+export const staleLine = (stale) => stale && h('p.alerts.stale', { 'data-key': 'stale', role: 'status' },
+  h('b', {}, `${sentence(stale.message)}.`),
+  stale.as_of && [' Latest news from another machine: ', time(stale.as_of), '.']);
 
 export function alertLine() {
   const raised = background('alerts', 'list', { kind: 'alert', status: 'raised', limit: ALERTS_MAX }) ?? [];

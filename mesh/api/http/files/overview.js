@@ -1,6 +1,6 @@
 // The overview: what has happened since the last visit, and the inbox of what needs a person.
 
-import { alertLine } from './alerts.js';
+import { alertLine, staleLine } from './alerts.js';
 import { call } from './api.js';
 import { hasFailed, noTasks } from './cards.js';
 import { conflicted } from './conflicts.js';
@@ -73,6 +73,7 @@ export async function overview({ under, since }) {
   const isEmpty = !under && !items.total && Object.values(columns).every((column) => !column.count);
   return [
     viewHeading('Overview', under && board.under, segments('since', periods, period)),
+    staleLine(summary?.stale),
     alertLine(),
     isEmpty ? noTasks() : h('div.page', { 'data-key': 'overview' },
       h('p.now', {}, 'Now: ', [['claimed', 'running'], ['review', 'in review or landing'], ['ready', 'ready'], ['waiting', 'waiting'], ['stuck', 'for you']]
@@ -90,7 +91,7 @@ export async function overview({ under, since }) {
           summary.duplicated.count > 0 && outcome('Ran twice', null, summary.duplicated),
         ]),
         h('div.stack.aside', {},
-          panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, 'Nothing needs you.')),
+          panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
           report && models(report))),
       metrics(summary)),
   ];

@@ -1,5 +1,6 @@
 // The merge queues: their order, what is being checked where, and the state of each target.
 
+import { staleLine } from './alerts.js';
 import { call } from './api.js';
 import { h } from './dom.js';
 import { sentence, time } from './format.js';
@@ -9,9 +10,10 @@ import { empty, panel, stageIcon, taskLink, viewHeading } from './parts.js';
 import { pullBadge, pullReason, stackIcon, stacked } from './pulls.js';
 
 export async function queue({ under }) {
-  const { of, queues } = await call('report', { node: under, queue: true });
+  const { of, queues, stale } = await call('report', { node: under, queue: true });
   return [
     viewHeading('Merge queue', under && of),
+    staleLine(stale),
     queues.length ? h('div.page', { 'data-key': 'queues' }, queues.map((item) => target(item, queues)))
       : empty('Nothing is waiting to land', ['Tasks appear here when ', h('code', {}, 'mesh work --land'), ' has delivered them.']),
   ];
