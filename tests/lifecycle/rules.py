@@ -84,7 +84,7 @@ def _on_goal(it, cancellations):
             # Without a judge, a node may complete the goal once it has all the facts.
             is_answered = it.is_followed(step, "met", "approve", "work")
             is_rivals = not it.world.start.goal and len(it.steps("plan")) > 1
-            if not (is_answered or is_rivals or it.flags()):
+            if not (is_answered or is_rivals or it.flags() - {"built_twice"}):
                 yield f"it is met in spite of `{step.what}`"
     for work in it.steps("work"):
         same = it.steps("work", about=work.about)
@@ -121,6 +121,13 @@ def one_breakdown(it):
     is_built = any({*map(it.machine.stage, plan.about)} == {"done"} for plan in plans)
     if plans and it.stage == "done" and not is_built and not it.steps("reject"):
         yield "it is done, although no breakdown was built"
+    begun = [plan for plan in plans if "done" in map(it.machine.stage, plan.about)]
+    firsts = [plan for plan in begun if not any(map(plan.saw, plans))]
+    is_flagged = bool(plans) and "built_twice" in it.flags()
+    if len(firsts) > 1 and not is_flagged and not it.steps("reject"):
+        yield "it was built twice, and is not flagged"
+    if is_flagged and len(begun) < 2:
+        yield "built_twice is unfounded"
     if any("cancelled" in map(it.machine.stage, plan.about) for plan in offered):
         yield "the breakdown that runs lacks a subtask"
 

@@ -139,6 +139,16 @@ def test_unflagged_work_that_has_missed_a_correction_is_noticed(tmp_path, monkey
 
 
 @pytest.mark.full
+def test_an_agents_commit_that_is_flagged_as_left_out_is_noticed(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "mesh.features.reporting.outcomes.left_out_of", lambda *_: [(0, "a commit")]
+    )
+    night = Night(0, tmp_path, [], route="push", agent=None, merge=False)
+    with pytest.raises(Violation, match="only a person's work is flagged as left out"):
+        night.run()
+
+
+@pytest.mark.full
 def test_a_revert_that_changes_nothing_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr(
         "mesh.worker.git.revert._since_parent",
@@ -162,6 +172,7 @@ def test_a_worker_that_exceeds_its_push_rate_is_noticed(tmp_path, monkeypatch):
 @pytest.mark.full
 def test_unflagged_work_that_lands_despite_a_rejection_is_noticed(tmp_path, monkeypatch):
     monkeypatch.setattr("mesh.features.reporting.outcomes.overridden_decisions", lambda *_: {})
+    monkeypatch.setattr("mesh.features.reporting.outcomes.missed_rejections", lambda *_: [])
     night = Night(1, tmp_path, [], route="mesh", has_lander=False, protect=False)
     night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
     night.planned[1:], night.reviews.picky = [], set()

@@ -22,8 +22,10 @@ from mesh.features.tasks.instructions import (
 )
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.gates import checked_task
 from mesh.worknode.goals import is_goal
+from mesh.worknode.lifecycle.facts import Rejected
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task_state import Step
 from mesh.worknode.text import iso
@@ -100,6 +102,9 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
     is_agents = is_recorded or (run.is_delivered and not is_persons(replica, run.claim))
 
     def matters(one: Correction) -> bool:
+        if one.is_rejection:
+            # It has a flag of its own: see `missed_rejections`.
+            return False
         if one.kind != "message" and not is_agents:
             # Only the sender of a message has been told that it arrives or flags the work.
             return False
@@ -108,6 +113,28 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
         return one.was_open or result is None or one.hlc < result.hlc
 
     return list(filter(matters, unseen_by(replica, task, run.claim)))
+
+
+def missed_rejections(replica: Replica, task: WorknodeId) -> list[Correction]:
+    """
+    Return the rejections that the run which completed a task was not given, and nobody has lifted.
+
+    The history cannot tell: a rejection may reach the node between the prompt and the delivery.
+    """
+    history = history_of(replica.store, task)
+    if history.completion is None or history.current is None or not history.of(Rejected):
+        return []
+    claim = _finished_claim(replica, task)
+    if claim is None or version_of(replica, task, claim) is None:
+        return []
+    approvals = [it for name, it in history.current.approvals.items() if name != ATTESTED]
+    standing = {
+        (rejection.hlc, rejection.author)
+        for rejection in history.of(Rejected)
+        if not any(approval.saw(rejection) for approval in approvals)
+    }
+    unseen = unseen_by(replica, task, claim)
+    return [one for one in unseen if one.is_rejection and (one.hlc, one.signer) in standing]
 
 
 def may_be_pushed(replica: Replica, task: WorknodeId) -> bool:
@@ -135,7 +162,8 @@ def is_taken_back(replica: Replica, task: WorknodeId) -> bool:
 def correction_views(context: Context, task: WorknodeId) -> list[CorrectionView]:
     """Return the messages to a task, and the other corrections that its first prompt lacked."""
     replica = context.node.replica
-    corrections = corrections_of(replica, task)
+    # A rejection is shown with the run that it has ended.
+    corrections = [one for one in corrections_of(replica, task) if not one.is_rejection]
     runs = [run.claim for run in runs_of(replica, task)] if corrections else []
     finished = _finished_claim(replica, task) if runs else None
     claim = finished or next(reversed(runs), None)

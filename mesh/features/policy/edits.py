@@ -28,6 +28,8 @@ from mesh.worknode.text_versions import MARKS
 from mesh.worknode.view import kind_of
 
 COMMENTS: Final = "comments"
+#: In the mark of a comment that gives the reason for a rejection.
+REJECTION: Final = "rejection"
 #: The fields that a prompt quotes.
 TEXTS: Final = ("title", "description", "acceptance_criteria", "design", "notes")
 #: A larger batch is an import's, and may have no room for marks.
@@ -83,6 +85,14 @@ async def check(context: Context, writes: Sequence[Write]) -> Sequence[Write]:
         is_persons = bool(new) and speaks_for_person(context, task)
         marks.append(_mark(context, changes[0], new, is_persons=is_persons))
     return () if marks and is_restricted_to_fields(context) else marks
+
+
+def rejection_marks(context: Context, task: WorknodeId) -> list[Write]:
+    """Make a person's rejection a correction, for a run that has begun without it."""
+    if is_restricted_to_fields(context):
+        return []
+    mark = {"fields": [COMMENTS], "by": caller_name(context), REJECTION: True}
+    return [Append(task, NS_COMMENT, MARKS, from_json(mark))]
 
 
 def _file_marks(context: Context, writes: Sequence[Write]) -> list[Write]:

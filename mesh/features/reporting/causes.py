@@ -45,8 +45,12 @@ _INCIDENTS: Final = {
     "tests_unreviewed": "checked with changed tests, and no reviewer saw the old ones fail",
     "instructions_changed": "instructions changed: finished without a person's correction",
     "left_out": "left out: landed without commits on its branch, or notes on an approval",
+    "built_twice": "built twice: machines that were apart each ran a breakdown of their own",
 }
-_LEFT_OUT: Final = "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT"
+_HINTS: Final = {
+    "left_out": "see mesh show TASK; then mesh reopen TASK to add it, or mesh comment TASK TEXT",
+    "built_twice": "see mesh show TASK; then revert a subtask, or mesh comment TASK TEXT",
+}
 _HANDLED: Final = "see mesh diff TASK; then mesh reopen TASK --revert, or mesh comment TASK TEXT"
 #: Causes that raise one alert, although each of their tasks needs a decision of its own.
 SEPARATE: Final = frozenset({HELD, *_INCIDENTS})
@@ -141,7 +145,7 @@ async def incident_waits(context: Context) -> list[tuple[WorknodeId, Found]]:
         at = iso(row.ended_ms if row else 0)
         # Those of one hour probably have one cause. A later one deserves another alert.
         hour = at.partition(":")[0]
-        hint = _LEFT_OUT if code == "left_out" else _HANDLED
+        hint = _HINTS.get(code, _HANDLED)
         found.append((task, Found(new_wait(code, _INCIDENTS[code], hint, since=at), hour)))
     return found
 

@@ -17,9 +17,10 @@ from crdt.classes import define, field
 from mesh.features.index.items import State
 from mesh.features.index.service import index_for, index_of
 from mesh.features.landing import changed_checks
-from mesh.features.landing.corrections import missed_corrections
+from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.reporting.outcomes import Flag, outcome_of
+from mesh.features.tasks.rival_plans import built_twice
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
@@ -49,6 +50,7 @@ _CODES: Final = frozenset(
         "tests_unreviewed",
         "instructions_changed",
         "left_out",
+        "built_twice",
     }
 )
 _RECENT: Final = f"""
@@ -60,7 +62,7 @@ _RECENT: Final = f"""
 
 @define(eq=False)
 class _Known:
-    """The flags of recent tasks, by task, its messages, and the ancestors that are withdrawn."""
+    """The flags of recent tasks, by task, its messages, and what other items add to them."""
 
     flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
     _store: Store | None = None
@@ -98,7 +100,7 @@ async def incidents(context: Context) -> list[tuple[WorknodeId, Flag]]:
         flags = {}
         for task, parent in index.rows(_RECENT, node.now().wall_ms - INCIDENT_MS):
             messages = sum(map(message_count, (task, *lineage(node.replica.store, parent))))
-            key = task, messages, withdrawn(parent)
+            key = task, messages, (*withdrawn(parent), *built_twice(node.replica.store, task))
             flags[key] = known.flags[key] if key in known.flags else unhandled(node.replica, task)
             await slices.next()
             await node.settled()
@@ -146,6 +148,8 @@ def _events(replica: Replica, task: WorknodeId) -> list[int]:
     store, history = replica.store, history_of(replica.store, task)
     missed = [it.hlc for it in missed_corrections(replica, task)]
     missed += [it.hlc for it in overridden_decisions(store, task).values()]
+    missed += [it.hlc for it in missed_rejections(replica, task)]
+    missed += built_twice(store, task).values()
     missed += [hlc for hlc, _ in left_out_of(replica, task)]
     missed += withdrawals.missed_archivings(store, task)
     missed += withdrawals.missed_cancellations(store, task)

@@ -9,7 +9,7 @@ from capability.ids import WorknodeId
 from mesh.core.checks import differences
 from mesh.features.agents.usage import runs_of
 from mesh.features.landing import changed_checks
-from mesh.features.landing.corrections import missed_corrections
+from mesh.features.landing.corrections import missed_corrections, missed_rejections
 from mesh.features.landing.left_out import left_out_of
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
 from mesh.features.landing.receipts import (
@@ -23,6 +23,7 @@ from mesh.features.landing.records import expected_tests, landing_of, target_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.tasks.judgement import Judgement, judgement_of
 from mesh.features.tasks.reruns import was_cut_off
+from mesh.features.tasks.rival_plans import built_twice
 from mesh.replica.replica import Replica
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.lifecycle.history import history_of
@@ -64,6 +65,7 @@ class Flag(TypedDict):
         "run_limit",
         "overage",
         "left_out",
+        "built_twice",
     ]
     message: str
 
@@ -156,10 +158,13 @@ def _decision_flags(replica: Replica, task_id: WorknodeId) -> Iterator[Flag]:
         yield {"code": "despite_cancellation", "message": f"{verb} despite cancellation"}
     elif missed_archivings(replica.store, task_id):
         yield {"code": "despite_cancellation", "message": f"{verb} although it was archived"}
-    if "rejection" in overridden:
+    if "rejection" in overridden or missed_rejections(replica, task_id):
         yield {"code": "despite_rejection", "message": f"{verb} despite a person's rejection"}
     if "reopening" in overridden:
         yield {"code": "despite_reopening", "message": f"{verb} without knowing of a reopening"}
+    if subtasks := built_twice(replica.store, task_id):
+        names = ", ".join(short_id(replica, task) for task in subtasks)
+        yield {"code": "built_twice", "message": f"built twice, by rival breakdowns: {names}"}
 
 
 def _landing_flags(

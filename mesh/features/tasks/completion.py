@@ -37,6 +37,7 @@ from mesh.features.tasks.review import (
     accept_delivery,
     deliver,
     deliver_breakdown,
+    finish_as_reviewer,
     needs_delivery,
     override_writes,
 )
@@ -52,6 +53,7 @@ from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.names import WorknodeRef, reference, short_id
 from mesh.worknode.reading import read_fields
 from mesh.worknode.resolve import resolve
+from mesh.worknode.stage import Stage
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import COMPLETED, FAILED, Step
 from mesh.worknode.text import id_text
@@ -225,10 +227,23 @@ async def _override(context: Context, task_id: WorknodeId, reason: str, text: st
     record = override_writes(context, task_id, reason)
     if read_fields(replica, task_id).register(*STATUS) == COMPLETED:
         await context.submit(record)
+    elif context.node.tasks.stage(task_id, context.node.now().wall_ms) is Stage.FAILED:
+        await _complete_failed(context, task_id, text, record)
     elif current_delivery(replica, task_id) is not None:
         await accept_delivery(context, task_id, *record)
     else:
         await _complete(context, task_id, text, None, *record)
+
+
+async def _complete_failed(
+    context: Context, task_id: WorknodeId, text: str | None, record: list[Write]
+) -> None:
+    """Complete a failed task without queueing it, since a worker would take it at once."""
+    finish = FinishTask(task_id, ok=True, account=await store_result(context, task_id, text))
+    if context.node.replica.store.task_state(task_id).is_ended:
+        # An ended task cannot be claimed, and one with this status is offered to nobody.
+        await context.submit(writer_for(context, task_id).decided("in_progress"))
+    await finish_as_reviewer(context, finish, record)
 
 
 async def _deliver(

@@ -1,8 +1,9 @@
 """
 The version of a task's instructions: people's corrections, and which of them each run has seen.
 
-A *correction* is a person's message, comment, edit or file. A version is a set of their keys, not a
-time, since a correction from across a partition may be older than the run that has missed it.
+A *correction* is a person's message, comment, edit, file or rejection. A version is a set of their
+keys, not a time, since a correction from across a partition may be older than the run that has
+missed it.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.memory.messages import CORRECTION, READ_BY, SENDER, inherited_messages
 from mesh.features.policy.edits import (
     COMMENTS,
+    REJECTION,
     TEXTS,
     is_persons_comment,
     is_persons_name,
@@ -54,6 +56,7 @@ class Correction(NamedTuple):
         was_open: Its author is known to have seen the task unfinished, whatever the clocks say.
         is_read: Someone has marked the message as read.
         is_inherited: It is a message to a task above this one.
+        is_rejection: It is the comment with which a person has rejected a delivery.
     """
 
     hlc: int
@@ -66,6 +69,7 @@ class Correction(NamedTuple):
     was_open: bool = False
     is_read: bool = False
     is_inherited: bool = False
+    is_rejection: bool = False
 
     @property
     def key(self) -> str:
@@ -130,7 +134,9 @@ def _comments(replica: Replica, record: Worknode) -> Iterator[Correction]:
         mark = marks.get(dot_entry(at))
         if comment.get("text") and (is_persons_comment(comment) if mark is None else "by" in mark):
             by = str((mark or {}).get("by") or comment.get("author"))
-            yield Correction(hlc, replica.author_of(at), "comment", by, str(comment["text"]))
+            signer, text = replica.author_of(at), str(comment["text"])
+            is_rejection = mark is not None and mark.get(REJECTION) is True
+            yield Correction(hlc, signer, "comment", by, text, is_rejection=is_rejection)
 
 
 def _edits(replica: Replica, record: Worknode) -> Iterator[Correction]:

@@ -41,6 +41,7 @@ from mesh.features.agents.claim_views import (
     writer_for,
 )
 from mesh.features.memory.handlers import caller_name
+from mesh.features.policy.edits import rejection_marks
 from mesh.features.policy.gates import (
     NamedGate,
     gates_of,
@@ -257,16 +258,17 @@ async def accept_delivery(
     """Complete a task with a delivery, by default its current one."""
     history = history_of(context.node.replica.store, task_id)
     result = history.result_of(delivery or history.latest)
-    await _finish(context, FinishTask(task_id, ok=True, account=result), more)
+    await finish_as_reviewer(context, FinishTask(task_id, ok=True, account=result), more)
 
 
 async def reject_delivery(context: Context, task_id: WorknodeId, reason: str, *more: Write) -> None:
     """Reject a task's delivery as a failed attempt; the next attempt is shown *reason*."""
     _pending_delivery(context, task_id)
-    await _finish(context, FinishTask(task_id, ok=False, account=reason), more)
+    await finish_as_reviewer(context, FinishTask(task_id, ok=False, account=reason), more)
 
 
-async def _finish(context: Context, finish: FinishTask, more: Sequence[Write]) -> None:
+async def finish_as_reviewer(context: Context, finish: FinishTask, more: Sequence[Write]) -> None:
+    """Claim a task that is not offered, end that claim and close its checks, in one entry."""
     claim, closing = _claim(context, finish.node), closing_checks(context, finish.node)
     await submit_claim(context, claim, *more, finish, *closing)
 
@@ -323,7 +325,8 @@ async def _record(
     verdict = writer_for(context, task_id).reviewed(name, caller_name(context), findings, **more)
     if findings:
         reason = _rejection(context, findings)
-        await reject_delivery(context, task_id, reason, *verdict, _comment(task_id, reason))
+        marks = rejection_marks(context, task_id) if name == REVIEWED else []
+        await reject_delivery(context, task_id, reason, *verdict, _comment(task_id, reason), *marks)
     elif missing_verdicts(context, task_id, delivery) - {name} or delivery.target:
         await context.submit(verdict)
     else:

@@ -8,7 +8,7 @@ then takes back what it has cancelled.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from capability.ids import TRASH, WorknodeId
 from mesh.core.writes import Move, Write
@@ -16,7 +16,7 @@ from mesh.features.agents.claim_views import writer_for
 from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.gates import lineage
-from mesh.worknode.goals import subtasks_in
+from mesh.worknode.goals import is_goal, subtasks_in
 from mesh.worknode.lifecycle.endings import is_ended
 from mesh.worknode.lifecycle.facts import Dropped, PlanApproved, Planned, Undone
 from mesh.worknode.lifecycle.history import history_of
@@ -39,6 +39,34 @@ def running_plans(store: Store, goal: WorknodeId) -> list[PlanApproved]:
 
     rounds = history_of(store, goal).plans
     return [min(rivals, key=rank) if rivals[1:] else rivals[0] for rivals in rounds]
+
+
+def built_twice(store: Store, goal: WorknodeId) -> dict[WorknodeId, int]:
+    """Return the done subtasks of rival breakdowns, if several have any, and when each ended."""
+    record = store.worknodes.get(goal)
+    if record is None or not is_goal(record):
+        return {}
+    found: dict[WorknodeId, int] = {}
+    for rivals in history_of(store, goal).plans:
+        # Two people may have approved the same breakdown.
+        breakdowns = sorted({plan.subtasks for plan in rivals})
+        if len(breakdowns) < 2:
+            continue
+        built = [work for subtasks in breakdowns if (work := _work_of(store, subtasks))]
+        if len(built) > 1:
+            for work in built:
+                found |= work
+    return found
+
+
+def _work_of(store: Store, subtasks: Iterable[WorknodeId]) -> dict[WorknodeId, int]:
+    work = {}
+    for task in subtasks:
+        history = history_of(store, task)
+        has_changed_nothing = bool(history.landing) and not history.landing.get("merged")
+        if history.completion and not has_changed_nothing:
+            work[task] = history.completion.hlc
+    return work
 
 
 def stray_writes(context: Context, goal: WorknodeId) -> Iterator[Write]:

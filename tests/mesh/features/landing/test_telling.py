@@ -245,6 +245,26 @@ def test_work_is_flagged_for_corrections_from_across_a_partition_whenever_they_w
     assert alerted(job) == alerted(ben) == {*early, *late, returned}
 
 
+@pytest.mark.parametrize("has_further_turn", [True, False])
+def test_a_rejection_that_arrives_during_the_next_run_reaches_it_or_flags_it(
+    nodes, has_further_turn
+):
+    ana, job = nodes.client(PERSON), nodes.client(JOB, "ben")
+    deliver(job, begin(job, task := job.new("Cache")))
+    with nodes.cut_off("ben"):
+        ana.call("review", {"node": task, "reject": "Use Redis"})
+        why = {"commit": COMMIT, "cause": "conflict", "reason": "It does not merge"}
+        job.call("landing_reject", {"node": task, **why})
+        attempt = begin(job, task)
+    if has_further_turn:
+        assert "Use Redis" in take_turn(job, attempt, 2)["corrections"][0]["text"]
+    deliver(job, attempt, SECOND)
+    land(job, task, SECOND)
+    expected = [] if has_further_turn else ["despite_rejection"]
+    assert [flag["code"] for flag in job.show(task)["flags"]] == expected
+    assert [cause["code"] for cause in job.call("report", {})["causes"]] == expected
+
+
 def test_a_returned_task_runs_again_although_a_lander_had_it_across_a_partition(nodes):
     ben, job = nodes.client(PERSON, "ben"), nodes.client(JOB)
     taken_back, rejected = tasks = [job.new("Cache") for _ in range(2)]
