@@ -1,5 +1,6 @@
 """Nodes in memory: real replicas, operations, guards and reconciler, without disk or network."""
 
+import os
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -18,6 +19,8 @@ from mesh.worknode.text import id_bytes
 from tests.mesh.replica.world import admit, new_mesh, node_of, seed
 
 PERSON = "@person"
+#: Nothing can create it, so each machine keeps its index and its agents in memory.
+_NO_HOME = Path(os.devnull) / "absent"
 _MESH = new_mesh()
 _SIGNERS = {name: SeedSigner(seed(name)) for name in "abc"}
 _GRANTS = [admit(_MESH, signer.public, perms=permissions.ALL) for signer in _SIGNERS.values()]
@@ -39,7 +42,7 @@ class Machine(Node):
 
     def __init__(self, name):
         signer = _SIGNERS[name]
-        config, home = SimpleNamespace(name=name), SimpleNamespace(path=Path("absent"))
+        config, home = SimpleNamespace(name=name), SimpleNamespace(path=_NO_HOME)
         parts = {"signer": signer, "mesh_id": _MESH.id, "config": config, "home": home}
         super().__init__(SimpleNamespace(**parts, log=lambda _: None))
         self.memory = node_of(_MESH, signer, _GRANTS)
