@@ -5,7 +5,7 @@ A submitter and three permanent members of 20 jobs each run in network namespace
 root. The handler is the guide's. A mock model logs each call as it begins, and answers after a
 second; all figures come from that log. The phases are:
 
-1. No limit is in reach, which shows how many jobs are busy.
+1. No limit is in reach, which shows how many jobs are busy with slow calls and with quick ones.
 2. A rate is set.
 3. One worker is cut off, and both sides run into a hard budget. They meet, and it is raised.
 4. A worker and then the submitter are killed, and started again.
@@ -34,7 +34,9 @@ from tests.acceptance.netns import Lan, skip_reason
 from tests.bench.commands import REPOSITORY
 
 INPUTS, JOBS, CALL_S, CALL_USD = 5_000, 20, 1.0, 0.001
-RATE_STARTS, RATE_S, BUDGET_CALLS = 400, 10, 3_200
+RATE_STARTS, RATE_S, BUDGET_CALLS = 200, 10, 3_200
+#: The first inputs take longer, so that two cores can keep all jobs busy.
+SLOW_INPUTS, SLOW_S = 360, 10.0
 WORKERS: Final = ("a", "b", "c")
 _MODEL: Final = f"""
 import asyncio, dataclasses, sys, time
@@ -50,7 +52,7 @@ async def classify(text):
     number = int(text.split()[1])
     with open("calls", "a") as log:
         log.write(f"{{time.time()}} {{sys.argv[1]}} {{number}}\\n")
-    await asyncio.sleep({CALL_S})
+    await asyncio.sleep({SLOW_S} if number < {SLOW_INPUTS} else {CALL_S})
     return Label(text + "\\nis read", number / 7), {CALL_USD}
 """
 _SUBMITTER: Final = """
@@ -135,8 +137,10 @@ class Trial:
             self.start(name)
         self.wait("joined", lambda: len([*self.folder.glob("*.joined")]) == len(WORKERS))
         (self.folder / "go").touch()
-        self.wait_for_calls("warm", 200)
-        self.wait_for_calls("rate", 1_000)
+        self.wait_for_calls("warm", 100)
+        self.wait_for_calls("slow", SLOW_INPUTS - 20)
+        self.wait_for_calls("quick", SLOW_INPUTS + 200)
+        self.wait_for_calls("rate", 1_200)
         self.ask("budget_rate", rate=f"{RATE_STARTS}/{RATE_S}s")
         self.wait_for_calls("cut", 2_200)
         self.hosts["c"].drop()
@@ -151,16 +155,24 @@ class Trial:
             self.start(name)
         self.wait("finished", lambda: self.processes["hub"].poll() == 0)
 
+    def jobs_busy(self, since: str, until: str) -> float:
+        """Return the mean number of calls in progress between two marks."""
+        first_s, last_s, busy_s = self.marks_s[since], self.marks_s[until], 0.0
+        for call in self.calls(until=until):
+            end_s = call.at_s + (SLOW_S if call.number < SLOW_INPUTS else CALL_S)
+            busy_s += max(0, min(end_s, last_s) - max(call.at_s, first_s))
+        return busy_s / (last_s - first_s)
+
     def judge(self) -> None:
         results = sorted(map(json.loads, (self.folder / "results").read_text().splitlines()))
         expected = [[n, {"text": f"review {n}\nis read", "score": n / 7}] for n in range(INPUTS)]
         assert results == expected
-        free_s = self.marks_s["rate"] - self.marks_s["warm"]
         connected = max(busiest(self.calls("rate", "cut")), busiest(self.calls("raised")))
         apart, billed = self.calls("cut", "healed"), len(self.calls(until="raised"))
         sides = [busiest([it for it in apart if it.worker in side]) for side in ("ab", "c")]
         print(f"right results: {len(results)}, from {len(self.calls())} calls")
-        print(f"jobs busy: {len(self.calls('warm', 'rate')) * CALL_S / free_s:.1f}")
+        print(f"jobs busy with calls of {SLOW_S:g} s: {self.jobs_busy('warm', 'slow'):.1f}")
+        print(f"jobs busy with calls of {CALL_S:g} s: {self.jobs_busy('quick', 'rate'):.1f}")
         print(f"run twice before the cut: {repeated(self.calls(until='cut'))}")
         print(f"run twice while apart: {repeated(apart)}")
         print(f"run twice around the kills: {repeated(self.calls('raised'))}")
