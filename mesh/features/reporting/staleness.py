@@ -9,8 +9,8 @@ from capability.entry import LANE_DATA
 from capability.ids import NodeKey
 from crdt.hlc import milliseconds
 from mesh.gossip.limits import IDLE_COMPARE_MS
+from mesh.node.node import Node
 from mesh.operations.context import Context
-from mesh.replica.replica import Replica
 from mesh.replica.transient import current_members
 from mesh.worknode.text import iso
 
@@ -26,7 +26,7 @@ _TEXTS: Final[dict[Code, tuple[str, str]]] = {
 
 
 class Staleness(TypedDict):
-    """Why a view may be out of date. `as_of` is the latest write that it has from elsewhere."""
+    """Why a view may be out of date. `as_of` is the time of its latest news from elsewhere."""
 
     code: Code
     message: str
@@ -43,7 +43,7 @@ def staleness(context: Context) -> Staleness | None:
         return None
     cause, hint = _TEXTS[code]
     message = f"{cause}, so this view may be out of date"
-    return Staleness(code=code, message=message, hint=hint, as_of=_last_news(node.replica, others))
+    return Staleness(code=code, message=message, hint=hint, as_of=_last_news(node, others))
 
 
 def _cause(context: Context) -> Code | None:
@@ -57,10 +57,13 @@ def _cause(context: Context) -> Code | None:
     return None if all(link.has_caught_up for link in links) else "catching_up"
 
 
-def _last_news(replica: Replica, others: Collection[NodeKey]) -> str | None:
-    stamps = []
+def _last_news(node: Node, others: Collection[NodeKey]) -> str | None:
+    replica, stamps = node.replica, []
     for member in others:
         seq = replica.port.row(member, LANE_DATA).seq
         if seq and (signed := replica.port.header_at(member, LANE_DATA, seq)):
-            stamps.append(signed.header.hlc)
-    return iso(milliseconds(max(stamps))) if stamps else None
+            stamps.append(milliseconds(signed.header.hlc))
+    if not stamps:
+        # Only a fallback: a link that has died during a sleep counts as seen until the waking.
+        stamps = [peer.last_seen_ms for peer in node.known_peers() if peer.last_seen_ms]
+    return iso(max(stamps)) if stamps else None

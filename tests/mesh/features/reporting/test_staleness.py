@@ -34,6 +34,7 @@ async def test_a_morning_after_the_machines_were_apart(tmp_path):
         anna, task = mesh.anna, await mesh.anna.new("Cart")
         assert await warned_of(stopped(anna), task) is None
         ben = await mesh.join("ben")
+        assert staleness(stopped(anna).context)["as_of"]
         before = (await ben.do("report"))["until"]
         await ben.new("Till")
         await mesh.agree(anna, ben)
