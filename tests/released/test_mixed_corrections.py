@@ -33,3 +33,27 @@ def test_a_released_nodes_corrections_count_and_its_workers_work_is_flagged(tmp_
         converge(new, old)
         assert old.ok("show", told)["stage"] == "ready"
         assert not any(name.startswith("_") for name in old.ok("show", told)["fields"])
+
+
+def test_a_released_worker_answers_a_rejection_without_a_flag(tmp_path):
+    origin = make_origin(tmp_path)
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    with mixed_mesh(tmp_path, "0.5.0") as (new, old):
+        task = new.ok("create", "Cache")["id"]
+        new.ok("gate", "add", "eyes", "--human")
+        words = ("work", "--until-empty", "--land", "main", "--agent", "custom", "--", "sh", "-c")
+        script = "grep -c Redis > mentions; echo DONE: made"
+        for machine, verdict in (new, ("--reject", "Use Redis")), (old, ("--approve",)):
+            converge(new, old)
+            folder = clone(origin, f"clone{verdict[0]}")
+            done = machine.run(*words, script, cwd=folder, **variables)
+            assert done.returncode == 0, done
+            converge(new, old)
+            new.ok("--session", "@ana", "review", task, *verdict)
+        assert new.run("land", "main", cwd=clone(origin, "lander"), **variables).returncode == 0
+        converge(new, old)
+        assert (clone(origin, "reader") / "mentions").read_text() == "1\n"
+        for machine in new, old:
+            shown = machine.ok("show", task)
+            assert (shown["stage"], shown["flags"]) == ("done", [])
+            assert not any(name.startswith("_") for name in shown["fields"])
