@@ -2,7 +2,7 @@
 What keeps a delivery from landing, as an error class.
 
 Any `MeshError` that ends a try becomes the delivery's wait: its `code` is the wait's, and a person
-is needed unless it is `retryable`. An `Obstacle` also says how the lander is to try again.
+is needed unless it is `retryable`. A `LandingError` also says how the lander is to try again.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from mesh.core.errors import LocalError, MeshError
 from mesh.worker.machine import MachineTrouble
 
 
-class Obstacle(MeshError):
+class LandingError(MeshError):
     """A mixin for the errors that have a code of their own as waits."""
 
     #: Every delivery would meet it, so one of them tries for all.
@@ -22,7 +22,7 @@ class Obstacle(MeshError):
     exits_as: ClassVar[type[MeshError] | None] = None
 
 
-class LanderFailed(Obstacle, LocalError):
+class LanderFailed(LandingError, LocalError):
     """The lander's own machine is in trouble, as with a full disk."""
 
     code = "lander_failed"
@@ -40,5 +40,5 @@ def as_mesh_error(error: MeshError | OSError) -> MeshError:
 
 def with_general_code(error: MeshError) -> MeshError:
     """Return *error* as a command reports it."""
-    general = error.exits_as if isinstance(error, Obstacle) else None
+    general = error.exits_as if isinstance(error, LandingError) else None
     return error if general is None else general(error.message, hint=error.hint)

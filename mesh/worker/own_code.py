@@ -21,7 +21,7 @@ from typing import Final
 from mesh.core.errors import Precondition
 from mesh.worker import outside
 from mesh.worker.confinement import is_confined
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 
 _PYTHON_PATH: Final = str(Path(__file__).with_name("python_path"))
 #: Search paths that tools such as direnv point into the checkout.
@@ -34,7 +34,7 @@ _SWITCHES: Final = re.compile(r"\bactivate\b|\bPATH=|\b(uv|poetry|pdm|hatch|pipe
 _INSTALL_FILES: Final = ("*.pth", "__editable__*.py", "_*editable*.py")
 
 
-class ChecksCheckout(Obstacle, Precondition):
+class ChecksCheckout(LandingError, Precondition):
     """The check would test the user's checkout instead of the merge."""
 
     code = "checks_checkout"

@@ -8,6 +8,7 @@ from capability.ids import WorknodeId
 from capability.ops import NS_COMMENT, NS_PLAIN
 from mesh.core.branches import is_stack_branch
 from mesh.core.errors import Conflict
+from mesh.core.waits import Wait
 from mesh.core.writes import AddToSet, Append, SetRegister, Write
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.agents.claim_views import Caller, WorkView, current_delivery, work_view
@@ -40,7 +41,7 @@ from mesh.features.landing.records import (
     text_in,
 )
 from mesh.features.landing.stops import record_landing
-from mesh.features.landing.waits import Wait, clear_writes, lander_claim, wait_of
+from mesh.features.landing.waits import clear_writes, lander_claim, wait_of
 from mesh.features.tasks.eligibility import REPOSITORY
 from mesh.features.tasks.review import release_delivery
 from mesh.operations.args import (

@@ -13,6 +13,7 @@ import trio
 from capability.ids import WorknodeId
 from capability.ops import NS_PLAIN
 from mesh.core.errors import Conflict, MeshError
+from mesh.core.waits import Wait
 from mesh.core.writes import AddToSet, ReleaseTask, Write
 from mesh.features.agents.claim_views import (
     Caller,
@@ -43,7 +44,7 @@ from mesh.features.landing.records import (
     target_write,
 )
 from mesh.features.landing.repair import is_repair
-from mesh.features.landing.waits import Wait, lander_claim, wait_of
+from mesh.features.landing.waits import lander_claim, wait_of
 from mesh.features.tasks.attempt_end import perform_all
 from mesh.features.tasks.claims import require_claim_not_lost
 from mesh.features.tasks.returns import is_free, return_write

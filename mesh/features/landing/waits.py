@@ -2,12 +2,13 @@
 Why a delivery has not landed yet.
 
 A worker or lander that cannot advance one records the reason on the task. Waiting for a turn, for
-a check or for a lander is derived on read.
+a check or for a lander is derived on read. The codes `checking` and `queued` mean that nothing is
+wrong.
 """
 
 from __future__ import annotations
 
-from typing import Final, TypedDict
+from typing import Final
 
 from capability.ids import NodeKey, WorknodeId
 from capability.ops import NS_PLAIN
@@ -15,6 +16,7 @@ from crdt.cells import REGISTER, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core.errors import Conflict
+from mesh.core.waits import Wait, began_before
 from mesh.core.workers import TARGET_FAILING
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.claim_views import current_delivery, holder_name, is_lease_expired
@@ -42,21 +44,6 @@ LASTING_MS: Final = 30 * 60_000
 NO_LANDER_MS: Final = 2 * 60_000
 #: After a lander has ended, a service manager or a lander on a released node has this long to act.
 SUCCESSOR_MS: Final = 30_000
-
-
-class Wait(TypedDict):
-    """
-    The reason why a delivery waits; `hint` is the next step, and `by` who found the obstacle.
-
-    The codes `checking` and `queued` mean that nothing is wrong.
-    """
-
-    code: str
-    message: str
-    hint: str
-    needs_person: bool
-    since: str
-    by: str | None
 
 
 def lander_claim(context: Context, task_id: WorknodeId) -> Step | None:
@@ -157,7 +144,7 @@ def _no_lander(context: Context, target: Target, wait: Wait, last: Presence | No
 def _on_failing_target(context: Context, target: Target, wait: Wait) -> Wait | None:
     """Add the state of the repair to *wait*; None if the target has passed since."""
     state = target_state(context, target["repository"] or "", target["branch"])
-    if state["passed_at"] is not None and state["passed_at"] > wait["since"]:
+    if state["passed_at"] is not None and began_before(wait, state["passed_at"]):
         return None
     repair = state["repair"]
     if repair is None:

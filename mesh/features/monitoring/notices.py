@@ -16,6 +16,7 @@ from mesh.core.report_texts import (
     model_outcomes,
     progress,
 )
+from mesh.core.waits import Wait
 from mesh.features.agents.claim_views import current_delivery, is_lease_expired
 from mesh.features.agents.usage import Usage
 from mesh.features.index.items import is_by_agent
@@ -30,7 +31,7 @@ from mesh.features.reporting.causes import (
     raises_alert,
 )
 from mesh.features.reporting.survey import Survey
-from mesh.features.reporting.waits import KINDS, Wait
+from mesh.features.reporting.waits import KINDS
 from mesh.operations.args import ReportArgs
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices

@@ -9,6 +9,7 @@ from typing import Final
 
 from capability.ids import WorknodeId
 from mesh.core.excerpts import telling_line
+from mesh.core.waits import Wait, new_wait
 from mesh.core.workers import TARGET_FAILING, environment_hint
 from mesh.features.agents.questions import is_question_alert
 from mesh.features.index.items import State
@@ -21,7 +22,7 @@ from mesh.features.reporting.incidents import incidents
 from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.survey import Survey
-from mesh.features.reporting.waits import HELD, KINDS, Found, Wait, Waits, new_wait, target_subject
+from mesh.features.reporting.waits import HELD, KINDS, Found, Waits, target_subject
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import is_within

@@ -7,6 +7,7 @@ from typing import TypedDict, cast
 from capability.ids import WorknodeId
 from crdt.classes import define, field
 from mesh.core.errors import NotFound
+from mesh.core.waits import Wait
 from mesh.features.access import audit as log_audit
 from mesh.features.agents.attempt_notes import summary_of
 from mesh.features.landing import diff as patches
@@ -31,7 +32,7 @@ from mesh.features.reporting.outcomes import DeliveryOutcome, outcome_of
 from mesh.features.reporting.queues import Queue, queues
 from mesh.features.reporting.staleness import Staleness, staleness
 from mesh.features.reporting.survey import Survey
-from mesh.features.reporting.waits import Wait, Waits
+from mesh.features.reporting.waits import Waits
 from mesh.features.reporting.work import Work, work
 from mesh.features.tasks import shortcuts
 from mesh.features.tree import handlers as items

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
+from mesh.core.waits import Wait
 from mesh.features.index.subtrees import inside
 from mesh.features.landing import queue
 from mesh.features.landing.pull_requests import PullRequestView, pull_request_of
@@ -13,7 +14,7 @@ from mesh.features.landing.repair import is_repair
 from mesh.features.landing.role import VIA_MESH
 from mesh.features.landing.target_state import Finding, Repair, target_state, target_states
 from mesh.features.reporting.causes import target_problems
-from mesh.features.reporting.waits import Wait, Waits
+from mesh.features.reporting.waits import Waits
 from mesh.operations.args import LandingQueueArgs
 from mesh.operations.arguments import defaults
 from mesh.operations.context import Context

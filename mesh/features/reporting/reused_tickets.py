@@ -8,7 +8,8 @@ from typing import Final
 from capability.entry import LANE_AUTHORITY, LANE_DATA
 from crdt.hlc import milliseconds
 from mesh.core.status_texts import TICKET_REUSED, TICKET_REUSED_REMEDY
-from mesh.features.reporting.waits import Found, new_wait
+from mesh.core.waits import new_wait
+from mesh.features.reporting.waits import Found
 from mesh.operations.context import Context
 from mesh.worknode.text import iso
 

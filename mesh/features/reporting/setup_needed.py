@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from itertools import product
 from typing import Final
 
+from mesh.core.waits import new_wait
 from mesh.features.agents.claim_views import is_unresponsive
 from mesh.features.agents.registry import profile_field, profile_writes
-from mesh.features.reporting.waits import Found, new_wait
+from mesh.features.reporting.waits import Found
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.storage import setup_notices

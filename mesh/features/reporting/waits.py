@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import cache, cached_property, partial
-from typing import Final, NamedTuple, TypedDict
+from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.hlc import milliseconds
+from mesh.core.waits import Wait, began_before, new_wait
 from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
@@ -95,34 +96,11 @@ KINDS: Final = {
 }
 
 
-class Wait(TypedDict):
-    """
-    Why a task waits. `hint` is the next step, and is empty if the wait ends by itself.
-
-    `since` and `by`, who met the obstacle, are None if unknown.
-    """
-
-    code: str
-    message: str
-    hint: str
-    needs_person: bool
-    since: str | None
-    by: str | None
-
-
 class Found(NamedTuple):
     """A wait, and what it is about. Waits with the same code and subject have the same cause."""
 
     wait: Wait
     subject: str = ""
-
-
-def new_wait(
-    code: str, message: str, hint: str, *, needs_person: bool = True, since: str | None = None
-) -> Wait:
-    return Wait(
-        code=code, message=message, hint=hint, needs_person=needs_person, since=since, by=None
-    )
 
 
 def target_subject(repository: str | None, branch: str) -> str:
@@ -301,7 +279,11 @@ class Waits:
             why = f"it returns to review before it lands: {objections}"
             if wait is None or not wait["needs_person"]:
                 return Found(new_wait("objection", why, "", needs_person=False))
-        if wait is not None and wait["code"] == "checking" and wait["since"] < self._stalled_before:
+        if (
+            wait is not None
+            and wait["code"] == "checking"
+            and began_before(wait, self._stalled_before)
+        ):
             message = f"{wait['by']} has been landing it for hours"
             hint = "look at that lander's output; if it hangs, restart it"
             wait = {
@@ -312,9 +294,9 @@ class Waits:
                 "needs_person": True,
             }
         if wait is not None and wait["code"] == PULL_REQUEST:
-            return Found({**wait}, f"{wait['hint']} {wait['message']}")
+            return Found(wait, f"{wait['hint']} {wait['message']}")
         if wait is not None and target is not None:
-            return Found({**wait}, target_subject(target["repository"], target["branch"]))
+            return Found(wait, target_subject(target["repository"], target["branch"]))
         return self._in_review(task) if stage is Stage.REVIEW else None
 
     def _in_review(self, task: WorknodeId) -> Found:

@@ -111,7 +111,7 @@ class Observation:
     has_turn: bool = True
     unknown_s: float = 0.0
     disputed_s: float = 0.0
-    held: Wait | None = None
+    held: Leave | None = None
 
     @property
     def ci(self) -> str:
@@ -180,8 +180,8 @@ class Return:
 
 
 @frozen
-class Wait:
-    """Do nothing but remember *keys*. *is_passing*: this should soon end by itself."""
+class Leave:
+    """Leave it as it is, and remember *keys*. *is_passing*: this should soon end by itself."""
 
     message: str
     needs_person: bool = True
@@ -203,7 +203,7 @@ class Update:
 
 def decide(
     seen: Observation, *, merges: bool, squash: bool = False
-) -> Return | Wait | Merge | Update:
+) -> Return | Leave | Merge | Update:
     """Return the next action; with *merges*, a pull request need not wait for a person."""
     held = _for_findings(seen) or _for_dispute(seen)
     held = held or _for_results(seen, merges=merges) or _for_people(seen)
@@ -211,11 +211,11 @@ def decide(
         return held
     if not merges:
         is_approved = seen.review == Verdict.APPROVED
-        return Wait("waits to be merged" if is_approved else "waits for a review")
+        return Leave("waits to be merged" if is_approved else "waits for a review")
     return _towards_merge(seen, squash=squash)
 
 
-def _for_findings(seen: Observation) -> Return | Wait | None:
+def _for_findings(seen: Observation) -> Return | Leave | None:
     failed = [job for job in seen.jobs if job.result is Result.FAILED]
     broken, undecided = (
         {(job.workflow, job.name) for job in seen.target_jobs if job.result is result}
@@ -232,13 +232,13 @@ def _for_findings(seen: Observation) -> Return | Wait | None:
     if reviews or conflicts or (fresh and not is_early):
         return _return(seen, reviews, fresh, conflicts)
     if fresh:
-        return Wait("waits for the rest of CI", needs_person=False, is_passing=True)
+        return Leave("waits for the rest of CI", needs_person=False, is_passing=True)
     if own or seen.conflicts:
         what = f"fails {_names(own)}" if own else f"conflicts with {seen.pull.base}"
-        return Wait(f"still {what}, and the agent has changed nothing")
+        return Leave(f"still {what}, and the agent has changed nothing")
     if failed:
         keys = tuple(seen.key("excused", job.name) for job in failed)
-        return Wait(f"fails {_names(failed)}, which fails on {seen.pull.base} too", keys=keys)
+        return Leave(f"fails {_names(failed)}, which fails on {seen.pull.base} too", keys=keys)
     return None
 
 
@@ -250,10 +250,10 @@ def dispute(pull: PullRequest) -> str:
     )
 
 
-def _for_dispute(seen: Observation) -> Wait | None:
+def _for_dispute(seen: Observation) -> Leave | None:
     if seen.disputed_s <= DISPUTED_S:
         return None
-    return Wait(dispute(seen.pull), keys=(disputed_key(seen.pull.head),))
+    return Leave(dispute(seen.pull), keys=(disputed_key(seen.pull.head),))
 
 
 def _return(
@@ -275,12 +275,12 @@ def _return(
     )
 
 
-def _for_results(seen: Observation, *, merges: bool) -> Wait | None:
+def _for_results(seen: Observation, *, merges: bool) -> Leave | None:
     if seen.ci == Result.PENDING or not seen.is_settled:
         return _lasting("waits for CI" if seen.jobs else SETTLING, seen.head_age_s > STUCK_S)
     if stopped := [job for job in seen.jobs if job.result is Result.STOPPED]:
         why = next((f": {job.obstacle[:300]}" for job in stopped if job.obstacle), "")
-        return Wait(f"waits for someone to run {_names(stopped)}{why}")
+        return Leave(f"waits for someone to run {_names(stopped)}{why}")
     is_late, rules = seen.head_age_s > MISSING_S, seen.rules
     missing = [name for name in rules.checks if all(name != job.name for job in seen.jobs)]
     # The forge knows best which job meets a rule, so a missing name only explains its refusal.
@@ -292,61 +292,61 @@ def _for_results(seen: Observation, *, merges: bool) -> Wait | None:
     return None
 
 
-def _lasting(message: str, is_late: bool) -> Wait:  # noqa: FBT001
-    return Wait(message, needs_person=is_late, is_passing=not is_late)
+def _lasting(message: str, is_late: bool) -> Leave:  # noqa: FBT001
+    return Leave(message, needs_person=is_late, is_passing=not is_late)
 
 
-def _for_people(seen: Observation) -> Wait | None:
+def _for_people(seen: Observation) -> Leave | None:
     if seen.objectors:
-        return Wait(f"waits for another review by {_listed(seen.objectors)}")
+        return Leave(f"waits for another review by {_listed(seen.objectors)}")
     if seen.pull.is_draft:
-        return Wait("is a draft")
+        return Leave("is a draft")
     if seen.is_dequeued:
-        return Wait("was removed from the merge queue, and waits for someone to add it again")
+        return Leave("was removed from the merge queue, and waits for someone to add it again")
     return None
 
 
-def _for_stack(seen: Observation, *, merges: bool) -> Wait | None:
+def _for_stack(seen: Observation, *, merges: bool) -> Leave | None:
     """Ask for the review that the target will need, so that one pass does for a whole stack."""
     if seen.held is None or seen.held.needs_person:
         return seen.held
     if seen.approvals < max(seen.rules.approvals, not merges):
-        return Wait("waits for a review")
+        return Leave("waits for a review")
     if seen.rules.hides_approvals and not seen.approvals:
-        return Wait(f"{seen.held.message}, and may need a review: the token cannot read that rule")
+        return Leave(f"{seen.held.message}, and may need a review: the token cannot read that rule")
     return seen.held
 
 
-def _for_rules(seen: Observation) -> Wait | None:
+def _for_rules(seen: Observation) -> Leave | None:
     rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
     approvals = seen.approvals
     if approvals < rules.approvals:
         count = f"{rules.approvals} approval{'s' * (rules.approvals > 1)}"
-        return Wait(f"waits for a review: {base} requires {count}")
+        return Leave(f"waits for a review: {base} requires {count}")
     # "Behind" hides "blocked". An update would only run CI again, to meet the same rule.
     was_blocked = not approvals and seen.key("blocked") in seen.seen and seen.head_age_s < STUCK_S
     if state is MergeState.BLOCKED or (state is MergeState.BEHIND and was_blocked):
         is_sure = all(seen.now_s - job.updated_s > _LAG_S for job in seen.jobs)
         keys = (seen.key("blocked"),) if is_sure else ()
         if rules.others:
-            return Wait(f"waits for a rule of {base}: {' or '.join(rules.others)}", keys=keys)
-        return Wait(f"waits for a rule of {base}, which its page names", keys=keys)
+            return Leave(f"waits for a rule of {base}: {' or '.join(rules.others)}", keys=keys)
+        return Leave(f"waits for a rule of {base}, which its page names", keys=keys)
     return None
 
 
-def _towards_merge(seen: Observation, *, squash: bool) -> Wait | Merge | Update:
+def _towards_merge(seen: Observation, *, squash: bool) -> Leave | Merge | Update:
     rules, state, base = seen.rules, seen.pull.merge_state, seen.pull.base
     if state is MergeState.UNKNOWN:
         message = "waits for the forge to say whether it can be merged"
         return _lasting(message, seen.unknown_s > MISSING_S)
     if state is MergeState.UNSTABLE and rules.hides_checks and not seen.has_ignored:
-        return Wait("waits for a check that the token cannot read")
+        return Leave("waits for a check that the token cannot read")
     if not rules.methods:
-        return Wait(f"cannot be merged: the rules of {base} allow no method")
+        return Leave(f"cannot be merged: the rules of {base} allow no method")
     if state is MergeState.BEHIND or seen.key("behind") in seen.seen:
         # Each merge puts all others behind again, so only the next one is worth a run of CI.
         waiting = f"waits for its turn to be updated: {base} requires an up-to-date branch"
-        return Update() if seen.has_turn else Wait(waiting, needs_person=False, is_passing=True)
+        return Update() if seen.has_turn else Leave(waiting, needs_person=False, is_passing=True)
     return Merge(tuple(sorted(rules.methods, key=lambda name: squash and name != "squash")))
 
 

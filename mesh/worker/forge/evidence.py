@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from attrs import define, evolve, field, frozen
 
-from mesh.worker.forge.decisions import RELEASE, Observation, Wait
+from mesh.worker.forge.decisions import RELEASE, Leave, Observation
 from mesh.worker.forge.protocol import (
     Forge,
     Job,
@@ -64,7 +64,7 @@ class Evidence:
     _rules: dict[str, tuple[float, Rules]] = field(factory=dict)
 
     def observe(
-        self, client: Client, record: PullRequestRecord, pull: PullRequest, held: Wait | None
+        self, client: Client, record: PullRequestRecord, pull: PullRequest, held: Leave | None
     ) -> Observation:
         now_s, forge = client.clock.wall(), self.forge
         age_s = abs(now_s - record["head_at_ms"] / 1_000) if record["head"] == pull.head else 0

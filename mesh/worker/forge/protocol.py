@@ -10,10 +10,10 @@ from typing import Protocol
 from attrs import frozen
 
 from mesh.core.errors import Denied, Precondition, Unavailable
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 
 
-class ForgeDown(Obstacle, Unavailable):
+class ForgeDown(LandingError, Unavailable):
     """The forge gave no usable answer. A write may have taken effect, and a state is unknown."""
 
     code = "forge_unavailable"
@@ -32,7 +32,7 @@ class RateLimited(ForgeDown):
     code = "rate_limited"
 
 
-class TokenRefused(Obstacle, Denied):
+class TokenRefused(LandingError, Denied):
     """The token has expired, or lacks a permission."""
 
     code = "token_refused"

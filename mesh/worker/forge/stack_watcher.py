@@ -16,7 +16,7 @@ from mesh.core.branches import is_stack_branch
 from mesh.worker.backoff import Backoff
 from mesh.worker.forge import issues
 from mesh.worker.forge.branches import branch_for, task_of
-from mesh.worker.forge.decisions import Wait
+from mesh.worker.forge.decisions import Leave
 from mesh.worker.forge.protocol import Forge, ForgeDown, PullRequest, State
 from mesh.worker.git import stack
 from mesh.worker.git.change import bases_of
@@ -143,7 +143,7 @@ class StackWatcher:
             return None
         return pull
 
-    def held(self, task: ForgeTask, pull: PullRequest) -> Wait | None:
+    def held(self, task: ForgeTask, pull: PullRequest) -> Leave | None:
         """Return why *pull* may not be merged now, if it is stacked and not at the target."""
         record, target = task["pull_request"], self.server.branch
         if record is None or not is_stack_branch(pull.branch):
@@ -152,9 +152,9 @@ class StackWatcher:
         if place["after"] or record["base"] != target:
             names = [f"#{it['number']}" if it["number"] else it["short"] for it in place["lower"]]
             first = names[0] if names else "the work below it"
-            return Wait(f"waits for {first} to reach {target}", needs_person=False)
+            return Leave(f"waits for {first} to reach {target}", needs_person=False)
         if pull.base != target:
-            return Wait(f"is for {pull.base}: merge it there, or move it back to {target}")
+            return Leave(f"is for {pull.base}: merge it there, or move it back to {target}")
         return None
 
     def _wanted_base(self, task: ForgeTask, record: PullRequestRecord) -> str | None:

@@ -13,12 +13,12 @@ from mesh.core.errors import MeshError
 from mesh.worker.backoff import Backoff
 from mesh.worker.forge import issues, text
 from mesh.worker.forge.decisions import (
+    Leave,
     Merge,
     Observation,
     Return,
     Step,
     Update,
-    Wait,
     decide,
     dispute,
     step_for,
@@ -66,7 +66,7 @@ class _Repeated:
     """Something that is done for a pull request again and again, and what the last time gave."""
 
     backoff: Backoff = field(factory=Backoff)
-    wait: Wait | None = None
+    wait: Leave | None = None
     error: MeshError | None = None
 
     def pause(self, subject: object, poll_s: float, polls_max: int, now_s: float) -> None:
@@ -158,7 +158,7 @@ class Watcher:
             client.clock.now(),
         )
 
-    def _act(self, client: Client, task: ForgeTask, pull: PullRequest) -> Wait | None:
+    def _act(self, client: Client, task: ForgeTask, pull: PullRequest) -> Leave | None:
         record = task["pull_request"]
         fields = {"number": pull.number, "url": pull.url, "branch": pull.branch}
         is_known = record is not None and record["number"] == pull.number
@@ -264,14 +264,14 @@ class Watcher:
 
     # -- an open pull request --------------------------------------------------------------------
 
-    def _inspect(self, client: Client, task: ForgeTask, pull: PullRequest) -> Wait | None:
+    def _inspect(self, client: Client, task: ForgeTask, pull: PullRequest) -> Leave | None:
         record = task["pull_request"]
         assert record is not None
         # A forge learns of a push a moment later. What it says until then is about an old commit.
         if pull.head != record["head"]:
             self.server.fetch(client)
             if pull.head != self.server.link.known(pull.branch):
-                return Wait("", is_passing=True)
+                return Leave("", is_passing=True)
         seen = self._observe(client, task, pull)
         action = decide(seen, merges=self.evidence.merges, squash=self.squash)
         if isinstance(action, Merge | Update):
@@ -349,7 +349,7 @@ class Watcher:
 
     def _request(
         self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update
-    ) -> Wait:
+    ) -> Leave:
         """Ask for a merge or an update; less and less often, as long as nothing changes."""
         pull, last = seen.pull, self._requests.setdefault(task["id"], _Repeated())
         subject = action, pull.head, pull.may_conflict, len(seen.reviews), len(seen.jobs)
@@ -375,29 +375,29 @@ class Watcher:
 
     def _send(
         self, client: Client, task: ForgeTask, seen: Observation, action: Merge | Update, tries: int
-    ) -> Wait:
+    ) -> Leave:
         pull, is_recent = seen.pull, tries <= _MERGE_TRIES_MAX
         if isinstance(action, Update):
             self.forge.update_branch(pull)
             self._turn = task["id"]
             message = f"is being updated: {pull.base} requires an up-to-date branch"
-            return Wait(message, needs_person=not is_recent, is_passing=is_recent)
+            return Leave(message, needs_person=not is_recent, is_passing=is_recent)
         refusal = self.forge.merge(pull, action.methods)
         if (after := self.forge.pull(pull.number)).state is State.MERGED:
             self._complete(client, task, after)
-            return Wait("", needs_person=False)
+            return Leave("", needs_person=False)
         if refusal is None:
             keys = (seen.key("requested"),)
-            return Wait("is being merged", not is_recent, is_passing=is_recent, keys=keys)
+            return Leave("is being merged", not is_recent, is_passing=is_recent, keys=keys)
         if refusal.is_behind:
             key = seen.key("behind")
             again = decide(evolve(seen, seen=[*seen.seen, key]), merges=True)
             wait = self._send(client, task, seen, again, 1) if isinstance(again, Update) else again
-            assert isinstance(wait, Wait)
+            assert isinstance(wait, Leave)
             return evolve(wait, keys=(key,))
         is_passing = refusal.is_passing and is_recent
         why = f"it {dispute(pull)}" if pull.may_conflict and tries > 1 else refusal.reason
-        return Wait(f"cannot be merged yet: {why}", not is_passing, is_passing)
+        return Leave(f"cannot be merged yet: {why}", not is_passing, is_passing)
 
 
 def _has_turn(task: ForgeTask, now_s: float) -> bool:

@@ -21,7 +21,7 @@ from attrs import define, field
 from mesh.core.errors import Unavailable
 from mesh.worker.git.repository import Repository
 from mesh.worker.machine import MachineTrouble
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 
 WINDOW_S: Final = 60.0
 #: The rate that GitHub recommends for a repository.
@@ -33,7 +33,7 @@ _GITHUB: Final = re.compile(
 )
 
 
-class RateReached(Obstacle, Unavailable):
+class RateReached(LandingError, Unavailable):
     """The clone has made all the pushes that its rate allows for now."""
 
     code = "push_rate"

@@ -8,7 +8,7 @@ from mesh.core.errors import Denied, Unavailable
 from mesh.worker.git.push_rate import PushRate
 from mesh.worker.git.repository import Repository
 from mesh.worker.git.worktree import Worktree
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 from mesh.worker.protocols import Client
 
 #: The value of `--via` that selects bundles in the mesh's files. Any other names a git remote.
@@ -16,7 +16,7 @@ VIA_MESH: Final = "mesh"
 DEFAULT_REMOTE: Final = "origin"
 
 
-class Offline(Obstacle, Unavailable):
+class Offline(LandingError, Unavailable):
     """The git server cannot be reached. This may pass by itself."""
 
     code = "offline"
@@ -24,7 +24,7 @@ class Offline(Obstacle, Unavailable):
     exits_as = Unavailable
 
 
-class CredentialsRefused(Obstacle, Unavailable):
+class CredentialsRefused(LandingError, Unavailable):
     """The git server refuses this machine's login. Work goes on as if it were offline."""
 
     code = "credentials_refused"
@@ -32,14 +32,14 @@ class CredentialsRefused(Obstacle, Unavailable):
     retryable = False
 
 
-class ScopeMissing(Obstacle, Denied):
+class ScopeMissing(LandingError, Denied):
     """This machine's login may not push some kind of file. No agent can change that."""
 
     code = "credentials_refused"
     exits_as = Denied
 
 
-class TargetVanished(Obstacle, Unavailable):
+class TargetVanished(LandingError, Unavailable):
     """The target was deleted or renamed on the git server. Work goes on from its last tip."""
 
     code = "target_vanished"
@@ -54,7 +54,7 @@ class NoLander(Unavailable):
     retryable = False
 
 
-class TargetRefused(Obstacle, Denied):
+class TargetRefused(LandingError, Denied):
     """The server or the pre-push hook refuses only the target, or a push without the change too."""
 
     code = "target_refused"

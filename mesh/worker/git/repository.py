@@ -19,7 +19,7 @@ from mesh.worker.git import project_values, references
 from mesh.worker.git.answers import Answers
 from mesh.worker.git.process import MECHANICAL, Git, Result, is_commit_id
 from mesh.worker.machine import MachineTrouble
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 
 #: The folder for worktrees at the top of the repository. Git is told to ignore it.
 WORKTREES: Final = ".worktrees"
@@ -37,7 +37,7 @@ class Busy(Unavailable):
     """Another process or thread holds a lock on this git clone."""
 
 
-class SigningFailed(Obstacle, Precondition):
+class SigningFailed(LandingError, Precondition):
     """Git is set to sign commits, and cannot."""
 
     code = "signing_failed"

@@ -15,7 +15,7 @@ from mesh.worker import confinement
 from mesh.worker.git import trailers
 from mesh.worker.git.remote import Remote
 from mesh.worker.landing.merge import Merger
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 from mesh.worker.protocols import Client
 from mesh.worker.queue import turn as steps
 from mesh.worker.queue.schedule import Blame, LanderPaused, Schedule, TargetFails
@@ -25,7 +25,7 @@ from mesh.worker.shell import ShellResult, command_of, mask
 _QUOTED_CHARACTERS_MAX: Final = 2_900
 
 
-class CheckCannotRun(Obstacle, Precondition):
+class CheckCannotRun(LandingError, Precondition):
     """The check needs a program that this machine lacks."""
 
     code = "check_cannot_run"

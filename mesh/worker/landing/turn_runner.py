@@ -26,7 +26,7 @@ from mesh.worker.landing.route import Candidate, Destination, Ending, Landed, Pr
 from mesh.worker.landing.target import CheckCannotRun, TargetJudge, quoted
 from mesh.worker.landing.vetting import OnTarget, Rejected, Unchanged, Vetted
 from mesh.worker.landing.watch import HEAD, QueueWatch
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 from mesh.worker.protocols import Call, Client, as_pairs
 from mesh.worker.queue import turn as steps
 from mesh.worker.shell import ShellResult, command_of, mask
@@ -43,14 +43,14 @@ FRESH_S: Final = 2.0
 _FILES_MAX: Final = 20
 
 
-class NotPublished(Obstacle, Unavailable):
+class NotPublished(LandingError, Unavailable):
     """The delivered commit has not reached this clone."""
 
     code = "not_published"
     exits_as = Unavailable
 
 
-class PrerequisitePending(Obstacle, Unavailable):
+class PrerequisitePending(LandingError, Unavailable):
     """A delivery is stacked on one that has not landed."""
 
     code = "prerequisite"
@@ -60,7 +60,7 @@ class PrerequisitePending(Obstacle, Unavailable):
         super().__init__(message, hint="see: mesh report")
 
 
-class CheckMissing(Obstacle, Precondition):
+class CheckMissing(LandingError, Precondition):
     """A delivery must pass a check, and this lander has none."""
 
     code = "check_missing"

@@ -11,7 +11,7 @@ from attrs import define, field, frozen
 from mesh.core.errors import MeshError, Precondition
 from mesh.core.workers import TARGET_FAILING
 from mesh.worker.backoff import Backoff
-from mesh.worker.obstacles import Obstacle
+from mesh.worker.obstacles import LandingError
 
 #: Claimed deliveries at which no further one is claimed. The values are Zuul's defaults.
 WINDOW_MAX: Final = 20
@@ -31,7 +31,7 @@ RECHECK_S_MAX: Final = 1_800.0
 PASSES_MAX: Final = 256
 
 
-class TargetTrouble(Obstacle, Precondition):
+class TargetTrouble(LandingError, Precondition):
     """The check fails on the target alone. A delivery waits until that changes."""
 
     exits_as = Precondition
@@ -169,7 +169,7 @@ class Schedule:
         error = blocked.error
         if isinstance(error, TargetTrouble) and self.trouble is not None:
             return False
-        if isinstance(error, Obstacle) and error.is_shared:
+        if isinstance(error, LandingError) and error.is_shared:
             if error.code in represented:
                 return now_s >= blocked.at_s + SHARED_RETRY_S
             represented.add(error.code)

@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 
 from mesh.worker.forge import text
 from mesh.worker.forge.decisions import (
+    Leave,
     Merge,
     Observation,
     Return,
     Step,
     Update,
-    Wait,
     decide,
     step_for,
 )
@@ -77,15 +77,15 @@ observations = st.builds(
     ("observed", "expected"),
     [
         ({}, Merge),
-        ({"is_settled": False}, Wait),
-        ({"pull": evolve(PULL, is_draft=True)}, Wait),
+        ({"is_settled": False}, Leave),
+        ({"pull": evolve(PULL, is_draft=True)}, Leave),
         ({"jobs": [FAILED]}, Return),
-        ({"jobs": [FAILED, PENDING]}, Wait),
+        ({"jobs": [FAILED, PENDING]}, Leave),
         ({"jobs": [FAILED, PENDING], "now_s": 601}, Return),
-        ({"jobs": [FAILED], "target_jobs": [FAILED]}, Wait),
-        ({"jobs": [FAILED], "target_jobs": [evolve(PENDING, name="test")]}, Wait),
+        ({"jobs": [FAILED], "target_jobs": [FAILED]}, Leave),
+        ({"jobs": [FAILED], "target_jobs": [evolve(PENDING, name="test")]}, Leave),
         ({"jobs": [FAILED], "target_jobs": [evolve(FAILED, name="other")]}, Return),
-        ({"jobs": [evolve(FAILED, result=Result.STOPPED)]}, Wait),
+        ({"jobs": [evolve(FAILED, result=Result.STOPPED)]}, Leave),
         ({"jobs": [FAILED], "target_jobs": [evolve(FAILED, workflow="other")]}, Return),
         # chdsbd/kodiak 163: the forge accepts a job under another name than the rule's.
         ({"jobs": [evolve(FAILED, result=Result.PASSED)], "rules": Rules(checks=("t",))}, Merge),
@@ -93,12 +93,12 @@ observations = st.builds(
         # renovatebot/renovate 3012 and 2949.
         ({"reviews": [CHANGES, APPROVAL]}, Merge),
         ({"reviews": [APPROVAL, CHANGES]}, Return),
-        ({"reviews": [CHANGES, evolve(APPROVAL, author="other")], "seen": ["review:1"]}, Wait),
+        ({"reviews": [CHANGES, evolve(APPROVAL, author="other")], "seen": ["review:1"]}, Leave),
         ({"reviews": [evolve(CHANGES, author="bot")], "seen": ["review:1"]}, Merge),
-        ({"reviews": [APPROVAL], "held": Wait("waits for #1")}, Wait),
-        ({"reviews": [CHANGES], "held": Wait("waits for #1")}, Return),
-        ({"reviews": [APPROVAL], "rules": Rules(approvals=1, approvers=frozenset("x"))}, Wait),
-        ({"reviews": [STALE], "rules": Rules(approvals=1, refuses_stale=True)}, Wait),
+        ({"reviews": [APPROVAL], "held": Leave("waits for #1")}, Leave),
+        ({"reviews": [CHANGES], "held": Leave("waits for #1")}, Return),
+        ({"reviews": [APPROVAL], "rules": Rules(approvals=1, approvers=frozenset("x"))}, Leave),
+        ({"reviews": [STALE], "rules": Rules(approvals=1, refuses_stale=True)}, Leave),
         ({"reviews": [STALE], "rules": Rules(approvals=1)}, Merge),
     ],
 )
@@ -158,7 +158,7 @@ def test_a_wait_names_its_cause(observed, words, needs_person):
 def test_a_rule_that_cannot_be_read_is_remembered_instead_of_running_ci_again():
     seen = Observation(**BLOCKED, jobs=[PASSED], now_s=100)
     behind = evolve(seen, **in_state(MergeState.BEHIND), seen=decide(seen, merges=True).keys)
-    assert isinstance(decide(behind, merges=True), Wait)
+    assert isinstance(decide(behind, merges=True), Leave)
     assert decide(evolve(behind, reviews=[APPROVAL]), merges=True) == Update()
     assert not decide(evolve(seen, now_s=1), merges=True).keys
 
