@@ -125,7 +125,9 @@ def _danger(command: str, files: Files, rest_of_job: Sequence[Step]) -> Omission
     may_format = re.search("fmt|format|black|isort", command) and "check" not in command
     if not (rewrites or may_format) or COMPARISON.search(text):
         return None
-    comparing = [step for step in rest_of_job if re.search(r"git .*(diff|status)", step.script)]
+    comparing = [
+        step for step in rest_of_job if re.search(r"git .{0,40}(diff|status)", step.script)
+    ]
     if any(comparisons_of(step) for step in comparing):
         return None
     if rewrites:
