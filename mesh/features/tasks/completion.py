@@ -337,7 +337,7 @@ async def fail(context: Context, args: FailArgs) -> FailResult:
         )
     writes: list[Write] = [FinishTask(task_id, ok=False, account=args["reason"])]
     if args["final"]:
-        writes += writer_for(context, task_id).decided(FAILED)
+        writes += writer_for(context, task_id).marked(FAILED)
     await submit_as_agent(context, task_id, writes)
     # A stalled goal goes to its planner at once, before the worker finds no work and stops.
     await reconciler.settle(context.node, lineage(replica.store, task_id)[1])

@@ -165,8 +165,8 @@ class HistoryWriter:
 
     def marked(self, status: str) -> list[Write]:
         """Set a status that decides nothing, such as that of a question."""
-        # Without a fact, `blocked` could later be read as a decision, even on a plain task.
-        needs_fact = status == "blocked" or self._is_tracked()
+        # Without a fact, these could later be read as a decision, even on a plain task.
+        needs_fact = status in {"blocked", "failed"} or self._is_tracked()
         fact = self.fact(Kind.MIRRORED) if needs_fact else []
         return [*fact, self._status(status)]
 
