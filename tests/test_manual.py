@@ -149,7 +149,7 @@ def test_the_guide_to_files_runs(reader: Reader) -> None:
 
 def test_the_readme_lands_a_task_and_shows_the_four_uses(reader: Reader) -> None:
     origin, page = reader.make_shop(), (ROOT / "README.md").read_text()
-    reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[0]))
+    reader.type_in_shop(re.sub(r"(?m)^(pipx|cd) .*\n", "", BLOCK.findall(page)[1]))
     assert landed_titles(origin) == ["Add a /health endpoint, with a test"]
 
     uses = page.partition("| To | Run |")[2].partition("\n\n")[0]
