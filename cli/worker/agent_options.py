@@ -195,6 +195,7 @@ class AgentOptions:
             self.require_verdict,
             task_filter,
             models=models,
+            free_models=frozenset(clone_settings().entries("free-models")),
             sessions=Sessions(app.home.path.absolute(), Path.cwd(), wrap),
         )
 

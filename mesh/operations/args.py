@@ -1381,6 +1381,7 @@ class UsageRecordArgs(TypedDict):
     overage: bool
     partial: bool
     priced_tokens: int | None
+    spent: tuple[tuple[str, Any], ...]
     attempt: int | None
 
 
@@ -1546,6 +1547,7 @@ class WorkerMeterArgs(TypedDict):
     overage: bool
     partial: bool
     priced_tokens: int | None
+    spent: tuple[tuple[str, Any], ...]
     attempt: int | None
 
 

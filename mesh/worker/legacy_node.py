@@ -18,7 +18,8 @@ Send = Callable[[str, Mapping[str, Any]], Any]
 _POLL_S: Final = 1.0
 #: The arguments that older nodes refuse, and that a worker can do without; the newest first.
 DISPENSABLE: Final = {
-    "usage_record": ("priced_tokens", "overage"),
+    "usage_record": ("spent", "priced_tokens", "overage"),
+    "worker_meter": ("spent",),
     "change_begin": ("command",),
     "change_record": ("failed_check", "tests", "patch"),
     "gate_verdict": ("tests_reason",),

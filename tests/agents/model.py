@@ -14,12 +14,25 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
+from typing import Any, NamedTuple
 
-#: The usage that every response reports.
+#: The usage that a response reports by default.
 INPUT_TOKENS, OUTPUT_TOKENS = 700, 30
 
 Json = dict[str, Any]
+
+
+class Tokens(NamedTuple):
+    """A request's tokens. The input is *plain*, *read* from the cache, or *written* to it."""
+
+    plain: int = INPUT_TOKENS
+    output: int = OUTPUT_TOKENS
+    read: int = 0
+    written: int = 0
+
+    @property
+    def prompt(self) -> int:
+        return self.plain + self.read + self.written
 
 
 @dataclass
@@ -36,6 +49,7 @@ class ToolCall:
 
     tool: str
     arguments: Json | str
+    namespace: str | None = None
 
 
 @dataclass
@@ -51,7 +65,7 @@ Step = Text | ToolCall | Reject
 _serial = itertools.count(1)
 
 
-def _anthropic(step: Text | ToolCall, request: Json) -> list[Json]:
+def _anthropic(step: Text | ToolCall, request: Json, tokens: Tokens) -> list[Json]:
     if isinstance(step, Text):
         start, stop = {"type": "text", "text": ""}, "max_tokens" if step.is_cut else "end_turn"
         delta = {"type": "text_delta", "text": step.text}
@@ -59,15 +73,22 @@ def _anthropic(step: Text | ToolCall, request: Json) -> list[Json]:
         start = {"type": "tool_use", "id": f"toolu_{next(_serial)}", "name": step.tool, "input": {}}
         delta = {"type": "input_json_delta", "partial_json": json.dumps(step.arguments)}
         stop = "tool_use"
+    lifetime = "1h" if '"ttl": "1h"' in json.dumps(request) else "5m"
+    usage = {
+        "input_tokens": tokens.plain,
+        "cache_read_input_tokens": tokens.read,
+        "cache_creation_input_tokens": tokens.written,
+        "cache_creation": {f"ephemeral_{lifetime}_input_tokens": tokens.written},
+    }
     message = {
         "id": f"msg_{next(_serial)}",
         "type": "message",
         "role": "assistant",
         "model": request["model"],
         "content": [],
-        "usage": {"input_tokens": INPUT_TOKENS, "output_tokens": 1},
+        "usage": {**usage, "output_tokens": 1},
     }
-    end = {"delta": {"stop_reason": stop}, "usage": {"output_tokens": OUTPUT_TOKENS}}
+    end = {"delta": {"stop_reason": stop}, "usage": {"output_tokens": tokens.output}}
     return [
         {"type": "message_start", "message": message},
         {"type": "content_block_start", "index": 0, "content_block": start},
@@ -78,17 +99,24 @@ def _anthropic(step: Text | ToolCall, request: Json) -> list[Json]:
     ]
 
 
-def _openai(step: Text | ToolCall) -> list[Json]:
+def _openai(step: Text | ToolCall, tokens: Tokens) -> list[Json]:
     serial = next(_serial)
     if isinstance(step, Text):
         item = {"type": "message", "id": f"msg_{serial}", "role": "assistant"}
         item["content"] = [{"type": "output_text", "text": step.text}]
+    elif step.namespace:
+        item = {"type": "function_call", "call_id": f"call_{serial}", "name": step.tool}
+        item |= {"namespace": step.namespace, "arguments": json.dumps(step.arguments)}
     else:
         item = {"type": "custom_tool_call", "call_id": f"call_{serial}", "name": step.tool}
         item["input"] = step.arguments
     response = {"id": f"resp_{serial}"}
-    usage = {"input_tokens": INPUT_TOKENS, "output_tokens": OUTPUT_TOKENS}
+    usage = {"input_tokens": tokens.prompt, "output_tokens": tokens.output}
     usage["total_tokens"] = sum(usage.values())
+    usage["input_tokens_details"] = {
+        "cached_tokens": tokens.read,
+        "cache_write_tokens": tokens.written,
+    }
     end = {"type": "response.completed", "response": {**response, "usage": usage}}
     if isinstance(step, Text) and step.is_cut:
         end["type"] = "response.incomplete"
@@ -100,13 +128,14 @@ def _openai(step: Text | ToolCall) -> list[Json]:
     ]
 
 
-def _gemini(step: Text | ToolCall) -> list[Json]:
+def _gemini(step: Text | ToolCall, tokens: Tokens) -> list[Json]:
     if isinstance(step, Text):
         part: Json = {"text": step.text}
     else:
         part = {"functionCall": {"name": step.tool, "args": step.arguments}}
-    usage = {"promptTokenCount": INPUT_TOKENS, "candidatesTokenCount": OUTPUT_TOKENS}
+    usage = {"promptTokenCount": tokens.prompt, "candidatesTokenCount": tokens.output}
     usage["totalTokenCount"] = sum(usage.values())
+    usage["cachedContentTokenCount"] = tokens.read
     content = {"role": "model", "parts": [part]}
     reason = "MAX_TOKENS" if isinstance(step, Text) and step.is_cut else "STOP"
     return [{"candidates": [{"content": content, "finishReason": reason}], "usageMetadata": usage}]
@@ -130,6 +159,10 @@ class Model(ThreadingHTTPServer):
         self.requests: list[str] = []
         self.models: list[str] = []
         self.refuse: Callable[[str], Reject | None] = lambda _: None
+
+    def charge(self, _body: str, _path: str) -> Tokens:
+        """Return the usage of a request that is answered."""
+        return Tokens()
 
     def next_step(self, body: str, path: str) -> Step:
         if refusal := self.refuse(body):
@@ -157,10 +190,11 @@ class Handler(BaseHTTPRequestHandler):
             headers = {"Content-Type": "application/json", **step.headers}
             self._send(step.status, headers, json.dumps(step.body))
             return
+        tokens = self.server.charge(body, path)
         if path.endswith("/messages"):
-            events = _anthropic(step, json.loads(body))
+            events = _anthropic(step, json.loads(body), tokens)
         else:
-            events = _openai(step) if path.endswith("/responses") else _gemini(step)
+            events = (_openai if path.endswith("/responses") else _gemini)(step, tokens)
         self._send(200, {"Content-Type": "text/event-stream"}, "".join(map(_frame, events)))
 
     def _send(self, status: int, headers: dict[str, str], text: str) -> None:

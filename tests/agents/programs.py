@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from tests.agents.billing import MODELS
 from tests.agents.model import Reject, ToolCall
 
 #: When the scripted quotas reset: 2033-05-18, 03:33:20 UTC.
@@ -31,12 +32,17 @@ def configure(agent: str, home: Path, url: str, *, is_subscriber: bool = False) 
             settings = {
                 "security": {"auth": {"selectedType": "gemini-api-key"}},
                 "model": {"name": "gemini-2.5-pro"},
+                "agents": {
+                    "overrides": {"generalist": {"modelConfig": {"model": MODELS[agent][1]}}}
+                },
                 "privacy": {"usageStatisticsEnabled": False},
             }
             _write(home / ".gemini" / "settings.json", json.dumps(settings))
             return {"GOOGLE_GEMINI_BASE_URL": url, "GEMINI_API_KEY": "dummy"}
     provider = {"anthropic": {"options": {"baseURL": f"{url}/v1", "apiKey": "dummy"}}}
     settings = {"provider": provider, "model": "anthropic/claude-sonnet-4-5"}
+    settings["small_model"] = f"anthropic/{MODELS[agent][1]}"
+    settings["agent"] = {"general": {"model": f"anthropic/{MODELS[agent][1]}"}}
     _write(home / ".config" / "opencode" / "opencode.json", json.dumps(settings))
     off = ("AUTOUPDATE", "MODELS_FETCH", "DEFAULT_PLUGINS")
     return {**{f"OPENCODE_DISABLE_{name}": "1" for name in off}, "npm_config_offline": "true"}
@@ -85,6 +91,28 @@ def mesh_tool(agent: str, name: str, **arguments: object) -> ToolCall:
         return ToolCall("exec", f"text(await tools.mcp__mesh__{name}({json.dumps(arguments)}))")
     prefix = {"claude": "mcp__mesh__", "gemini": "mcp_mesh_", "opencode": "mesh_"}[agent]
     return ToolCall(prefix + name, arguments)
+
+
+def main_model(agent: str) -> str:
+    """The value of `--model` for the first of the agent's `MODELS`."""
+    return "anthropic/" * (agent == "opencode") + MODELS[agent][0]
+
+
+def delegate(agent: str, name: str) -> list[ToolCall]:
+    """Start a subagent on the second of the agent's `MODELS`, and wait for it."""
+    model = MODELS[agent][1]
+    job = {"description": name, "prompt": "Do a part."}
+    match agent:
+        case "claude":
+            job |= {"model": model.split("-")[1], "run_in_background": False}
+            return [ToolCall("Agent", {**job, "subagent_type": "general-purpose"})]
+        case "codex":
+            job = {"task_name": name, "message": "Do a part.", "model": model, "fork_turns": "all"}
+            calls = {"spawn_agent": job, "wait_agent": {"timeout_ms": 200_000}}
+            return [ToolCall(*call, "collaboration") for call in calls.items()]
+        case "gemini":
+            return [ToolCall("invoke_agent", {"agent_name": "generalist", "prompt": "Do a part."})]
+    return [ToolCall("task", {**job, "subagent_type": "general"})]
 
 
 def bad_key(agent: str) -> Reject:

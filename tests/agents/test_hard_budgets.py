@@ -11,7 +11,8 @@ import pytest
 
 from mesh.worker.agents.driver import PROFILES
 from tests.agents import programs
-from tests.agents.model import Model, Text, serving
+from tests.agents.billing import MODELS, price
+from tests.agents.model import Model, Text, Tokens, serving
 from tests.agents.test_real_agents import Sandbox, pytestmark, sandbox
 from tests.agents.test_sessions import REQUEST_TOKENS, confine
 from tests.cli.machine import Machine
@@ -74,6 +75,8 @@ def start_workers(stack, sandbox, second, places):
             "work",
             "--agent",
             agent,
+            "--model",
+            programs.main_model(agent),
             "--land",
             "main",
             "--under",
@@ -87,8 +90,11 @@ def start_workers(stack, sandbox, second, places):
 
 
 @pytest.mark.parametrize("is_apart", [False, True], ids=["connected", "partitioned"])
+@pytest.mark.parametrize("unit", ["cost", "tokens"])
 @pytest.mark.parametrize("agent", PROFILES)
-def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, agent, is_apart):
+def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(
+    sandbox, tmp_path, agent, unit, is_apart
+):
     machines = first, second = sandbox.machine, Machine(tmp_path / "second")
     with ExitStack() as stack:
         model = sandbox.model = stack.enter_context(serving(Endless(agent)))
@@ -98,7 +104,8 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, 
         listen([first], 7001)
         ticket = first.ok("invite")["ticket"]
         second.ok("join", ticket, "--listen", "127.0.0.1:7002", "--no-mdns", "--beat", str(BEAT_S))
-        first.ok("budget", "set", "/", "--tokens", str(LIMIT * REQUEST_TOKENS), "--hard")
+        each = price(MODELS[agent][0], Tokens()) if unit == "cost" else REQUEST_TOKENS
+        first.ok("budget", "set", "/", f"--{unit}", str(round(LIMIT * each, 6)), "--hard")
         # A session stays on its machine, so each machine has its own tasks.
         places = {
             it: first.ok("create", f"P{n}", "--kind", "project")["id"]
@@ -129,7 +136,7 @@ def test_three_jobs_on_two_nodes_stop_at_the_limit_and_go_on(sandbox, tmp_path, 
         if is_apart:
             listen(machines, 7001)
         model.may_finish = True
-        first.ok("budget", "set", "/", "--tokens", "1000000")
+        first.ok("budget", "set", "/", f"--{unit}", str(round(1_000 * each)))
         until(lambda: all(it["stage"] == "done" for it in shown()))
         for task in shown():
             assert {run["outcome"] for run in task["attempts"]} == {"released", "done"}

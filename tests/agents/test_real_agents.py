@@ -233,11 +233,12 @@ def test_codex_takes_the_users_sandbox_option(sandbox: Sandbox):
     assert sandbox.show()["stage"] == "done", run
 
 
-def test_the_usage_of_opencode_with_a_subagent_is_marked_as_partial(sandbox: Sandbox):
+def test_the_usage_of_opencode_includes_its_subagent(sandbox: Sandbox):
     request = {"description": "Look", "prompt": "Look around.", "subagent_type": "general"}
     sandbox.model.script = [ToolCall("task", request), Text("Empty."), Text("DONE: Looked.")]
     run = sandbox.work("opencode")
-    assert sandbox.show()["attempts"][0]["usage_is_partial"], run
+    assert sandbox.show()["usage"]["tokens"] == 3 * (INPUT_TOKENS + OUTPUT_TOKENS), run
+    assert not sandbox.show()["attempts"][0]["usage_is_partial"]
 
 
 @pytest.mark.parametrize("error", ["quota", "bad_key", "unknown_model"])

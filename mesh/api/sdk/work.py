@@ -26,11 +26,10 @@ from mesh.api.sdk.documents import Named, Worknode, joined, name_of
 from mesh.api.sdk.errors import Stopped, Unsupported
 from mesh.api.sdk.helpers import masked, repeated, require_process
 from mesh.api.sdk.queues import Claim, Wanted
+from mesh.api.sdk.spending import Spending
 from mesh.api.sdk.values import result_arguments
 from mesh.core.errors import Conflict, Denied, MeshError, Precondition, UsageError
 from mesh.core.workers import ClaimState
-from mesh.operations.arguments import check
-from mesh.operations.specs.programs import SPENT
 
 if TYPE_CHECKING:
     from mesh.api.sdk.session import Session
@@ -109,7 +108,7 @@ class ClaimedTask(Worknode):
         #: Why the brake or a hard budget has stopped the run.
         self._stop: str | None = None
         #: The totals by model, apart for the calls with and without a cost.
-        self._spent: dict[tuple[str, bool], dict[str, float]] = {}
+        self._spent = Spending()
 
     async def prepare(self, origin: Origin, text: str | None = None) -> Self:
         """Load the task's input, unless *text* has it."""
@@ -195,12 +194,8 @@ class ClaimedTask(Worknode):
 
     async def _spend(self, model: str | None, **amounts: Any) -> None:
         given = {name: _number(value) for name, value in amounts.items() if value is not None}
-        check(SPENT, given)
-        if not given:
-            raise UsageError("task.spend was given no amount", hint="pass `cost`, or tokens")
-        totals = self._spent.setdefault((str(model or ""), "cost" in given), {})
-        totals.update({name: totals.get(name, 0) + amount for name, amount in given.items()})
-        spent = [[name, dict(part)] for (name, _), part in self._spent.items()]
+        self._spent.add(str(model or ""), given)
+        spent = self._spent.spent
         await _even_if_cancelled(partial((await self.session.state.queue()).spend, self, spent))
         self._raise_if_stopped()
 
@@ -410,11 +405,15 @@ class Task(ClaimedTask):
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
+        cache_write_tokens: int | None = None,
+        cache_write_1h_tokens: int | None = None,
     ) -> None:
         """
         Add one model call to the task's usage. Then raise Stopped if the run must end.
 
         *cost* is in US dollars. Without it, a hard budget estimates it from *model* and the tokens.
+        *input_tokens* are those not read from the cache. They include *cache_write_tokens*, which
+        include those that are cached for an hour.
         """
         await self._spend(
             model,
@@ -422,6 +421,8 @@ class Task(ClaimedTask):
             input_tokens=input_tokens,
             cached_tokens=cached_tokens,
             output_tokens=output_tokens,
+            cache_write_tokens=cache_write_tokens,
+            cache_write_1h_tokens=cache_write_1h_tokens,
         )
 
     async def ask(self, text: str) -> str:
@@ -496,6 +497,8 @@ class BlockingTask(ClaimedTask):
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
+        cache_write_tokens: int | None = None,
+        cache_write_1h_tokens: int | None = None,
     ) -> None:
         """Add one model call to the task's usage; see `Task.spend`."""
         return self._call(
@@ -505,6 +508,8 @@ class BlockingTask(ClaimedTask):
             input_tokens=input_tokens,
             cached_tokens=cached_tokens,
             output_tokens=output_tokens,
+            cache_write_tokens=cache_write_tokens,
+            cache_write_1h_tokens=cache_write_1h_tokens,
         )
 
     def ask(self, text: str) -> str:

@@ -2,52 +2,143 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import UTC, datetime
 from functools import lru_cache
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
+from mesh.core.tariffs import Tariff
 from mesh.features.agents.usage import MICROS_PER_USD, Reported
+from mesh.operations.arguments import check
+from mesh.operations.specs.policy import SPENT
 
-#: US dollars for a million fresh, cached and output tokens of a model that the table lacks. A guess
-#: at the price of a leading model, since a limit must also hold for one that has just come out.
-UNKNOWN_RATES: Final = (6.25, 0.5, 30.0)
-#: A run's totals would select the rates for very long prompts, so a short one is priced.
+#: The tokens that are priced to find a rate.
 _SAMPLE: Final = 1_000
-_MODELS_MAX: Final = 256
+_TARIFFS_MAX: Final = 1_024
+#: Bedrock's names begin with a vendor, or with a region and a vendor.
+_BEDROCK: Final = re.compile(r"[a-z-]+\.[a-z]")
 
 
-@lru_cache(_MODELS_MAX)
-def rates_of(model: str) -> tuple[float, float, float]:
-    """Return a model's prices, as in `UNKNOWN_RATES`. The first call takes about a second."""
+class Rates(NamedTuple):
+    """US dollars for a million tokens of each kind."""
+
+    plain: float
+    cached: float
+    output: float
+    written: float
+    written_1h: float
+
+    def micros(self, part: Mapping[str, Any]) -> float:
+        """Return the cost of *part*, which has the keys of `SPENT`."""
+        fresh, written = part["input_tokens"] or 0, part.get("cache_write_tokens")
+        if written is None:
+            # Coding agents write most fresh input to the cache.
+            written = fresh if self.written > self.plain else 0
+        for_an_hour = part.get("cache_write_1h_tokens") or 0
+        written = max(written, for_an_hour)
+        plain, cached, output = (
+            max(0, fresh - written),
+            part["cached_tokens"],
+            part["output_tokens"],
+        )
+        counts = plain, cached, output, written - for_an_hour, for_an_hour
+        return sum(rate * (count or 0) for rate, count in zip(self, counts, strict=True))
+
+
+#: For a model that the table lacks. A guess at the price of a leading model, since a limit must
+#: also hold for one that has just come out.
+UNKNOWN_RATES: Final = Rates(6.25, 0.5, 30.0, 6.25, 10.0)
+
+
+def rates_of(tariff: Tariff) -> Rates | None:
+    """Return the rates in the table, if it has the model. The first call takes about a second."""
+    return _rates_at(tariff, _this_hour())
+
+
+def _this_hour() -> datetime:
+    """Prices in the table depend on the date, and some on the time of day."""
+    return datetime.now(UTC).replace(minute=0, second=0, microsecond=0)
+
+
+@lru_cache(_TARIFFS_MAX)
+def _rates_at(tariff: Tariff, hour: datetime) -> Rates | None:
+    for provider, model in _names(tariff.model):
+        with suppress(LookupError, ValueError):
+            return _look_up(provider, tariff._replace(model=model), hour)
+    return None
+
+
+def _names(model: str) -> Iterator[tuple[str | None, str]]:
+    """Yield the providers and names under which the table may have *model*, best first."""
+    model = model.partition("[")[0]
+    (provider, _, rest), last = model.partition("/"), model.rpartition("/")[2]
+    if _BEDROCK.match(last):
+        yield "aws", last
+    if rest:
+        yield provider, rest
+    if last:
+        yield None, last.partition("@")[0]
+
+
+def _look_up(provider: str | None, tariff: Tariff, hour: datetime) -> Rates:
     from genai_prices import Usage, calc_price  # noqa: PLC0415 - it loads pydantic
 
-    def rate(usage: Usage) -> float:
-        price = calc_price(usage, model_ref=model.rpartition("/")[2].partition("[")[0])
-        return float(price.total_price * MICROS_PER_USD / _SAMPLE)
+    tokens = tariff.prompt_over + _SAMPLE
 
-    with suppress(LookupError, ValueError):
-        # Coding agents write most fresh input to the cache, for which some providers charge more.
-        written = rate(Usage(input_tokens=_SAMPLE, cache_write_tokens=_SAMPLE))
-        return (
-            max(written, rate(Usage(input_tokens=_SAMPLE))),
-            rate(Usage(input_tokens=_SAMPLE, cache_read_tokens=_SAMPLE)),
-            rate(Usage(output_tokens=_SAMPLE)),
+    def rate(*kinds: str) -> float:
+        price = calc_price(
+            Usage(input_tokens=tokens, **dict.fromkeys(kinds, tokens)),
+            tariff.model,
+            provider_id=provider,
+            genai_request_timestamp=hour,
+            price_context={"speed": "fast"} if tariff.is_fast else None,
         )
-    return UNKNOWN_RATES
+        usd = price.output_price if "output_tokens" in kinds else price.input_price
+        return float(usd * MICROS_PER_USD / tokens)
+
+    return Rates(
+        rate(),
+        rate("cache_read_tokens"),
+        rate("output_tokens"),
+        rate("cache_write_tokens"),
+        rate("cache_write_tokens", "cache_write_1h_tokens"),
+    )
 
 
-async def estimate_micros(usage: Reported, priced_tokens: int | None) -> int | None:
+async def estimate_micros(
+    usage: Reported, priced_tokens: int | None, spent: Sequence[tuple[str, Any]] = ()
+) -> int | None:
     """
     Return an estimate of a run's whole cost; None if its own figure is complete.
 
-    *priced_tokens* is the number of tokens that its own figure is for, if that differs.
+    *priced_tokens* is the number of tokens that its own figure is for, if that differs. *spent* has
+    its requests, added up by tariff. Without them, its totals count as short prompts to one model.
     """
     if not usage.tokens:
         return None
-    if usage.cost_micros is not None:
-        return usage.cost_micros * usage.tokens // priced_tokens if priced_tokens else None
-    rates = await trio.to_thread.run_sync(rates_of, usage.model) if usage.model else UNKNOWN_RATES
-    counts = usage.input_tokens, usage.cached_tokens, usage.output_tokens
-    return round(sum(rate * (count or 0) for rate, count in zip(rates, counts, strict=True)))
+    if not spent:
+        if usage.cost_micros is not None:
+            return usage.cost_micros * usage.tokens // priced_tokens if priced_tokens else None
+        kinds = ("input_tokens", "cached_tokens", "output_tokens")
+        spent = [(usage.model or "", {kind: getattr(usage, kind) or 0 for kind in kinds})]
+    parts = [(model, check(SPENT, part)) for model, part in spent]
+    if all(part["cost"] is not None for _, part in parts):
+        return None
+    unknown = UNKNOWN_RATES
+    if usage.cost_micros and priced_tokens:
+        unknown = Rates._make([usage.cost_micros / priced_tokens] * len(unknown))
+
+    def micros(model: str, part: Mapping[str, Any]) -> float:
+        if part["cost"] is not None:
+            return float(part["cost"]) * MICROS_PER_USD
+        tariff = Tariff(model, part["prompt_over"] or 0, part["fast"])
+        return (rates_of(tariff) or unknown).micros(part)
+
+    def total() -> int:
+        return round(sum(micros(*part) for part in parts))
+
+    return await trio.to_thread.run_sync(total) if any(model for model, _ in parts) else total()

@@ -123,7 +123,7 @@ class Reported:
     run_ms: int | None = None
     agent: str | None = None
     agent_session: str | None = None
-    #: As the agent named it, or else as it was asked for. A worker's run has only one.
+    #: As the agent named it, or else as it was asked for. Its subagents may use others.
     model: str | None = None
     #: Whether the agent's answer was taken as done although it had no verdict.
     no_verdict: bool = False
@@ -145,6 +145,11 @@ class Reported:
     @property
     def tokens(self) -> int | None:
         return _add(_add(self.input_tokens, self.cached_tokens), self.output_tokens)
+
+    @property
+    def is_only_free(self) -> bool:
+        """Whether it has a cost of 0, and no counts of tokens."""
+        return self.cost_micros == 0 and self.tokens is None
 
     def merge(self, report: Mapping[str, object]) -> bool:
         """

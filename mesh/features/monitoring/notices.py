@@ -240,6 +240,8 @@ def _listed(lines: Iterable[str]) -> list[str]:
 
 
 def _usage(usage: Usage) -> str:
+    if (estimate := usage.get("estimated_cost_usd")) is not None:
+        return f"{counted(usage['runs'], 'run')}, an estimated ${estimate:,.2f}"
     cost = "" if usage["cost_usd"] is None else f", ${usage['cost_usd']:,.2f}"
     return counted(usage["runs"], "run") + cost + " or more" * bool(cost and usage["unpriced_runs"])
 

@@ -338,17 +338,27 @@ async def usage_report(
         "is_overage": args["overage"] or None,
         "is_partial": args["partial"] or None,
     }
-    node, given = context.node, Reported()
+    node, given, totals = context.node, Reported(), context.services.get(RunningTotals)
+    reading = totals.readings.get((task_id, attempt))
+    # A worker that cannot see its agent's requests reports only that their model is free.
+    free = reading.usage if reading and reading.usage.is_only_free else None
+    if free and not args["spent"] and args["model"] in {None, free.model}:
+        report["cost_micros"] = report["cost_micros"] or 0
     if is_hard(node.replica.store, task_id):
-        known = context.services.get(RunningTotals).logged(node, task_id, node.node_key, attempt)
+        known = totals.logged(node, task_id, node.node_key, attempt)
         given.merge({**report, "model": args["model"] or known.model})
-        estimate = await estimate_micros(given, args["priced_tokens"])
+        estimate = await estimate_micros(given, args["priced_tokens"], args["spent"])
         await node.settled()
         if isinstance(context.token, AttemptToken) and known.estimate_micros is not None:
             # A confined command can only add.
             estimate = max(estimate or given.cost_micros or 0, known.estimate_micros)
         elif estimate is not None and given.cost_micros is None:
             estimate = max(estimate, known.charged_micros)
+        elif estimate is not None:
+            # The run's command may have reported a higher cost than its worker knows of.
+            estimate += max(0, (known.cost_micros or 0) - (given.cost_micros or 0))
+        elif free and not given.cost_micros:
+            estimate = known.estimate_micros
         report["estimate_micros"] = estimate and min(estimate, USD_MAX * MICROS_PER_USD)
     return attempt, report
 

@@ -75,7 +75,7 @@ class Amounts(NamedTuple):
     estimated_runs: int = 0
 
     def by_unit(self, *, is_hard: bool) -> dict[str, int]:
-        cost_micros = self.cost_micros + (max(0, self.estimated_micros) if is_hard else 0)
+        cost_micros = self.cost_micros + (self.estimated_micros if is_hard else 0)
         return dict(zip(UNITS, (self.runs, self.tokens, cost_micros), strict=True))
 
 

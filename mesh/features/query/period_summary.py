@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from heapq import heappush, heappushpop
 from itertools import accumulate
-from typing import Final, TypedDict
+from typing import Final, NotRequired, TypedDict
 
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
@@ -67,6 +67,8 @@ class Series(TypedDict):
     failures: list[int]
     open: list[int]
     cost_usd: list[float]
+    #: The cost with the estimates for hard budgets, if there are any.
+    estimated_cost_usd: NotRequired[list[float]]
 
 
 class PeriodSummary(TypedDict):
@@ -173,7 +175,9 @@ class _Summary:
         self.groups[author, run.program or program].add(run)
         self.groups[author, None].add(run)
         self.usage.add(run.used)
-        self.amounts["cost", self.period.step_of(run.at_ms)] += run.used.cost_micros or 0
+        step, cost = self.period.step_of(run.at_ms), run.used.cost_micros or 0
+        self.amounts["cost", step] += cost
+        self.amounts["estimate", step] += cost + (run.used.estimated_micros or 0)
         self.amounts["failures", self.period.step_of(run.last_ms)] += run.has_failed
 
     def series(self, name: str) -> list[int]:
@@ -196,7 +200,7 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
     recent = TASKS & (UNFINISHED | Where("ended_ms >= ?", (period.since_ms,)))
     await scan(index, root, "id, state, ended_ms, facts", recent, summary.add)
     totals = _totals(context, summary.groups)
-    return {
+    result: PeriodSummary = {
         "since": iso(period.since_ms),
         "until": iso(now_ms),
         "done": _outcome(context, summary.ended[Stage.DONE]),
@@ -214,6 +218,10 @@ async def period_summary(context: Context, args: PeriodSummaryArgs) -> PeriodSum
             "cost_usd": [micros / MICROS_PER_USD for micros in summary.series("cost")],
         },
     }
+    if "estimated_cost_usd" in result["usage"]:
+        estimates = [micros / MICROS_PER_USD for micros in summary.series("estimate")]
+        result["series"]["estimated_cost_usd"] = estimates
+    return result
 
 
 def _outcome(context: Context, events: _Events) -> TaskEvents:

@@ -44,8 +44,8 @@ from mesh.operations.arguments import check, defaults
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS
 from mesh.operations.envelope import failure, status_of
-from mesh.operations.specs.policy import USD_MAX
-from mesh.operations.specs.programs import REPORT, SPENT
+from mesh.operations.specs.policy import SPENT, USD_MAX
+from mesh.operations.specs.programs import REPORT
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.gates import lineage
 from mesh.worknode.inputs import input_of
@@ -252,19 +252,16 @@ async def _record_usage(
     """Log a run's totals. Below a hard budget, each part without a cost gets its own estimate."""
     node, totals = context.node, context.services.get(RunningTotals)
     usage: dict[str, Any] = {}
-    estimates = []
     for model, given in spent:
         part = check(SPENT, given)
         counts = {name: part[name] for name in _TOKENS if part[name] is not None}
         if part["cost"] is not None:
             counts["cost_micros"] = round(part["cost"] * MICROS_PER_USD)
-        elif is_hard(node.replica.store, task):
-            estimates.append(await estimate_micros(Reported(model=model, **counts), None) or 0)
         usage.update({name: usage.get(name, 0) + count for name, count in counts.items()})
         usage["model"] = model or usage.get("model")
-    if estimates:
-        whole = usage.get("cost_micros", 0) + sum(estimates)
-        usage["estimate_micros"] = min(whole, USD_MAX * MICROS_PER_USD)
+    if is_hard(node.replica.store, task):
+        whole = await estimate_micros(Reported(**usage), None, spent)
+        usage["estimate_micros"] = whole and min(whole, USD_MAX * MICROS_PER_USD)
     if (node.node_key, attempt) in node.replica.store.task_state(task).claims:
         as_validator = not permission_filter(context, WRITE)(task)
         await context.submit([report_write(task, attempt, usage, as_validator=as_validator)])

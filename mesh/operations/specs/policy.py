@@ -427,6 +427,16 @@ _RATE: Final = Operation(
     errors=(MISSING, DENIED),
 )
 
+#: The requests of one tariff in `spent`. The writes to the cache are among the input tokens.
+SPENT: Final = (
+    _cost("Their cost, if it needs no estimate."),
+    *(
+        _count(f"{kind}_tokens", "Their tokens of this kind.")
+        for kind in ("input", "cached", "output", "cache_write", "cache_write_1h")
+    ),
+    _count("prompt_over", "A number of tokens that each of their prompts exceeds."),
+    Argument("fast", "flag", default=False),
+)
 RECORD: Final = Operation(
     "usage_record",
     "mesh.features.policy.budgets:record_usage",
@@ -464,6 +474,13 @@ RECORD: Final = Operation(
         Argument("partial", "flag", default=False, help="Mark the totals as lower bounds."),
         _count("priced_tokens", "The tokens that the cost is for, if not exactly these.")._replace(
             is_cli_argument=False
+        ),
+        Argument(
+            "spent",
+            "pairs",
+            default=(),
+            is_cli_argument=False,
+            help="A worker's requests, added up by model and tariff, for the estimate.",
         ),
         _count("attempt", "The attempt's number. Default: your latest on this task."),
     ),

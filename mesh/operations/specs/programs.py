@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from mesh.operations.spec import MISSING, Argument, Family, Operation
-from mesh.operations.specs import policy, tasks
+from mesh.operations.specs import tasks
 
 #: The most tasks that one call claims.
 TAKEN_MAX: Final = 64
@@ -25,12 +25,6 @@ REPORT: Final = (
     Argument("spent", "pairs", default=()),
     Argument("end", choices=("done", "fail", "release", "worker_abandon")),
     Argument("arguments", "pairs", default=()),
-)
-#: The totals for each model in a run's `spent`.
-SPENT: Final = tuple(
-    argument
-    for argument in policy.RECORD.arguments
-    if argument.name in {"cost", "input_tokens", "cached_tokens", "output_tokens"}
 )
 
 FAMILY: Final = Family(

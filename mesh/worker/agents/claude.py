@@ -52,11 +52,11 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             transcript.is_overage |= event["rate_limit_info"].get("isUsingOverage") is True
         case {"type": "system", "subtype": "compact_boundary"}:
             transcript.is_compacted = True
-        case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
-            # These counts matter only if the run is cut short. Each content block repeats them.
-            if message not in transcript.counted:
-                transcript.counted.append(message)
-                _add_usage(transcript, usage)
+        case {"type": "assistant"} if request := _read_request(event):
+            # Each content block repeats the counts.
+            if request.key not in transcript.requests:
+                _add_usage(transcript, event["message"]["usage"])
+            request.add_to(transcript.requests)
         case {"type": "result"}:
             _read_result(transcript, event)
 
@@ -76,7 +76,11 @@ def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
             total("inputTokens", "cacheCreationInputTokens"),
             total("cacheReadInputTokens"),
         )
+        # It also puts a price on a model that it does not know.
+        free_usd = sum(number(models, name, "costUSD") or 0 for name in transcript.free_models)
+        cost_usd = cost_usd and max(0, cost_usd - free_usd)
         transcript.totals = Counts(fresh, cached, total("outputTokens"), cost_usd)
+        transcript.summed = transcript.own
     else:
         transcript.cost_usd = cost_usd
     denials = result.get("permission_denials")
@@ -108,9 +112,21 @@ def _add_usage(transcript: Transcript, usage: object) -> None:
 
 def _read_request(line: Mapping[str, Any]) -> Request | None:
     match line:
-        case {"type": "assistant", "message": {"id": str(message), "usage": usage}}:
+        case {"type": "assistant", "message": {"id": str(message), "usage": dict(usage)}}:
             _add_usage(alone := Transcript(), usage)
-            return Request(message, alone.own)
+            model, alias = line["message"].get("model"), line.get("requestedModel")
+            model, alias = (name if isinstance(name, str) else None for name in (model, alias))
+            # Bedrock answers with the plain name, but its prices depend on the region in the alias.
+            is_bedrock = model and alias and f"anthropic.{model}" in alias
+            return Request(
+                message,
+                alone.own,
+                alias if is_bedrock else model,
+                alias,
+                written=count(usage, "cache_creation_input_tokens"),
+                written_1h=count(usage, "cache_creation", "ephemeral_1h_input_tokens"),
+                is_fast=usage.get("speed") == "fast",
+            )
     return None
 
 
@@ -190,6 +206,9 @@ PROFILE: Final = Profile(
     _read_event,
     resume=lambda session: ["--resume", session],
     escape=lambda prompt: escape_mentions(prompt, after=r"(?<!\S)"),
+    # It kills subagents in the background after ten minutes, and reports success. Without that
+    # limit it would wait for ever for a server that it has started.
+    variables={"CLAUDE_CODE_DISABLE_BACKGROUND_TASKS": "1"},
     login=_LOGIN,
     conversation=Conversation(
         ".claude/projects",

@@ -6,9 +6,10 @@ import json
 import os
 import re
 from base64 import urlsafe_b64decode
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from mesh.core.sessions import MCP_VARIABLES
 from mesh.observe.masking import COPIED_VARIABLE, TRACKED_VARIABLE, is_secret_name
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import Counts
-from mesh.worker.agents.requests import Request
+from mesh.worker.agents.requests import LINE_BYTES_MAX, Request
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, Renewal, below, parse_document
 
@@ -26,6 +27,7 @@ _RESET: Final = re.compile(
 )
 #: Unlike "Reconnecting... 1/5", this is repeated without a limit.
 _RECONNECTING: Final = re.compile(r"Reconnecting\W+(?![\W\d])")
+_ROLLOUTS_MAX: Final = 16_384
 _SANDBOX_OPTIONS: Final = ("-s", "--yolo", "--dangerously-bypass-approvals-and-sandbox")
 
 
@@ -92,11 +94,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "item.completed", "item": {"type": str(tool), "status": "declined"}}:
             transcript.record_refusal(tool)
         case {"type": "turn.completed"}:
-            # Its input includes the cached tokens, and its output the reasoning.
-            cached = count(event, "usage", "cached_input_tokens")
-            fresh = count(event, "usage", "input_tokens") - cached
-            output = count(event, "usage", "output_tokens")
-            transcript.totals = Counts(max(0, fresh), cached, output)
+            # These omit its subagents.
+            transcript.totals = _counts(event.get("usage"))
             transcript.has_ended = True
         case {"type": "turn.failed", "error": {"message": str(message)}}:
             transcript.error = AgentError(message, is_of_request=True)
@@ -124,6 +123,28 @@ def _rollout(session: str) -> str:
     return f"*/*/*/rollout-*-{session}.jsonl*"
 
 
+def _subagents(rollout: Path, session: str) -> Iterator[Path]:
+    """Yield the files of the threads that descend from *session*, which are no older than it."""
+    days = (day for day in rollout.parents[3].glob("*/*/*") if day >= rollout.parent)
+    family = {session}
+    for path in sorted(path for day in days for path in day.glob("rollout-*.jsonl")):
+        with suppress(OSError, ValueError):
+            thread, *ancestors = _lineage(path)
+            if thread != session and family.intersection(ancestors):
+                family.add(thread)
+                yield path
+
+
+@lru_cache(_ROLLOUTS_MAX)
+def _lineage(rollout: Path) -> tuple[str, ...]:
+    """Return a file's thread, its parent and its root. Raises ValueError until they are written."""
+    with rollout.open("rb") as file:
+        match parse_document(file.readline(LINE_BYTES_MAX)):
+            case {"payload": {"id": str(thread)} as meta}:
+                return thread, str(meta.get("parent_thread_id")), str(meta.get("session_id"))
+    raise ValueError(rollout)
+
+
 def _model(folder: Path, session: str) -> str | None:
     name = None
     for path in folder.glob(_rollout(session)):
@@ -139,15 +160,31 @@ def _read_request(line: Mapping[str, Any]) -> Request | None:
     match line:
         case {"type": "turn_context", "payload": {"model": str(model)}}:
             return Request("", model=model)
-        case {"payload": {"usage": usage, "thread_token_usage": totals}} | {
-            "payload": {"info": {"last_token_usage": usage, "total_token_usage": totals}}
-        }:
-            cached = count(usage, "cached_input_tokens")
-            fresh, output = count(usage, "input_tokens") - cached, count(usage, "output_tokens")
-            # The second form follows the request's tool calls, and is repeated. It has no id.
-            key = f"{count(totals, 'total_tokens')} {fresh} {output}"
-            return Request(key, Counts(max(0, fresh), cached, output))
+        case {"payload": {"usage": usage, "thread_token_usage": totals}}:
+            record = line["payload"]
+            request = _request(
+                f"{record.get('thread_id')} {record.get('response_id')}", usage, totals
+            )
+            model = record.get("model")
+            return request._replace(model=model) if isinstance(model, str) else request
+        case {"payload": {"info": {"last_token_usage": usage, "total_token_usage": totals}}}:
+            # Older versions have only this form. It has no id, and forked threads repeat it.
+            return _request("", usage, totals)._replace(is_echo=True)
     return None
+
+
+def _request(name: str, usage: object, totals: object) -> Request:
+    counts = _counts(usage)
+    key = f"{name} {count(totals, 'total_tokens')} {counts.fresh} {counts.output}"
+    return Request(key, counts, written=count(usage, "cache_write_input_tokens"))
+
+
+def _counts(usage: object) -> Counts:
+    # Its input includes the cached tokens, and its output the reasoning.
+    cached = count(usage, "cached_input_tokens")
+    return Counts(
+        max(0, count(usage, "input_tokens") - cached), cached, count(usage, "output_tokens")
+    )
 
 
 def _lent(stored: Document) -> Document:
@@ -217,6 +254,7 @@ PROFILE: Final = Profile(
         ".codex/sessions",
         r"[\d/]+rollout-[^/]+",
         _rollout,
+        subagents=_subagents,
         model=_model,
         read_request=_read_request,
     ),

@@ -12,14 +12,14 @@ import re
 import shutil
 import stat
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
-from attrs import frozen
+from attrs import define, field, frozen
 
-from mesh.worker.agents.requests import ReadRequest, Requests
+from mesh.worker.agents.requests import ReadRequest, Request, Requests
 from mesh.worker.backoff import Backoff
 from mesh.worker.clock import Clock
 
@@ -30,6 +30,8 @@ FILES_MAX: Final = 10_000
 _COPY_S_MIN: Final = 5.0
 _COPY_S_MAX: Final = 30.0
 _CHUNK_BYTES: Final = 1024 * 1024
+#: How much of a database may be copied for each reading. A larger one is read less often.
+_READING_BYTES: Final = 8 * 1024 * 1024
 _DEPTH_MAX: Final = 32
 
 _Listing = dict[str, tuple[int, int]]
@@ -40,6 +42,15 @@ def whole_lines(copy: Path) -> None:
     for path in copy.rglob("*.jsonl"):
         if path.is_file():
             os.truncate(path, path.read_bytes().rfind(b"\n") + 1)
+
+
+@define
+class PrivateHome:
+    """The home of a confined agent, and the state in which its database was last read."""
+
+    path: Path
+    listing: _Listing = field(factory=dict)
+    credit_bytes: int = 0
 
 
 @frozen
@@ -54,6 +65,8 @@ class Conversation:
         clean: Removes from a copy of *folder* what must not persist. Raises OSError.
         model: Finds the model of a session in *folder*, for an agent that does not print it.
         read_request: Finds a request's usage in one line of those files.
+        subagents: Finds the files of a session's subagents, given one of its *own*.
+        stored_requests: Finds the requests of a session and its subagents in *folder*'s database.
     """
 
     folder: str
@@ -62,12 +75,48 @@ class Conversation:
     clean: Callable[[Path], None] = whole_lines
     model: Callable[[Path, str], str | None] = lambda *_: None
     read_request: ReadRequest = lambda _: None
+    subagents: Callable[[Path, str], Iterable[Path]] = lambda *_: ()
+    stored_requests: Callable[[Path, str], Iterable[Request]] | None = None
 
-    def read_private(self, requests: Requests, home: Path) -> None:
+    def read(self, requests: Requests, folder: Path, session: str, *, is_shared: bool) -> None:
+        """
+        Read what *session* and its subagents have added in *folder*. Raises OSError.
+
+        If *folder* is shared, it also has the user's other sessions.
+        """
+        if self.stored_requests is not None:
+            for request in self.stored_requests(folder, session):
+                requests.add(request)
+        elif pattern := self.own(session):
+            own = sorted(folder.glob(pattern), key=Path.is_dir) if is_shared else [folder]
+            others = [path for it in own if is_shared for path in self.subagents(it, session)]
+            for found in (*own, *others):
+                for path in sorted(found.rglob("*.jsonl")) if found.is_dir() else [found]:
+                    with path.open("rb") as file:
+                        requests.read(str(path.relative_to(folder)), file.fileno())
+
+    def read_private(self, requests: Requests, home: PrivateHome, session: str) -> None:
         """Read what a confined agent and its subagents have added in *home*. Raises OSError."""
-        for name, handle, status in self._files(home):
+        if self.stored_requests is not None:
+            self._read_copy(requests, home, session)
+            return
+        for name, handle, status in self._files(home.path):
             if name.endswith(".jsonl") and status.st_size <= BYTES_MAX:
                 requests.read(name, handle)
+
+    def _read_copy(self, requests: Requests, home: PrivateHome, session: str) -> None:
+        """SQLite would follow the agent's links and run its views, so it opens a cleaned copy."""
+        listing = self._listing(home.path)
+        home.credit_bytes += _READING_BYTES
+        if (
+            listing != home.listing
+            and sum(size for size, _ in listing.values()) <= home.credit_bytes
+        ):
+            home.credit_bytes = 0
+            with tempfile.TemporaryDirectory(prefix="mesh-usage-") as scratch:
+                self._save(home.path, copy := Path(scratch, "copy"))
+                self.read(requests, copy, session, is_shared=False)
+            home.listing = listing
 
     @contextmanager
     def keeping(

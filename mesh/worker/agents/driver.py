@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import threading
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
@@ -55,6 +56,7 @@ class AgentDriver:
     task_filter: Mapping[str, Any] = field(factory=dict)
     models: Models = field(kw_only=True)
     sessions: Sessions | None = field(default=None, kw_only=True)
+    free_models: frozenset[str] = field(default=frozenset(), kw_only=True)
     #: A copy with other settings shares these.
     _outages: Outages = field(factory=Outages, kw_only=True)
     _lock: threading.Lock = field(factory=threading.Lock, kw_only=True)
@@ -94,6 +96,7 @@ class AgentDriver:
             self.argv(folder, choice),
             profile.encode(job.prompt),
             {
+                **{name: os.environ.get(name, it) for name, it in profile.variables.items()},
                 **(session.environment if session else {}),
                 **self._variables(choice),
                 **_mask_variable(folder),
@@ -102,7 +105,7 @@ class AgentDriver:
             Resident(choice.agent, session.keeping if session else nullcontext),
         )
         attempt = {"node": task, "attempt": assignment.attempt}
-        transcript = Transcript(model=choice.model)
+        transcript = Transcript(model=choice.model, free_models=self.free_models)
         return AgentRun(command, profile, attempt, transcript, job, client.clock.now, session)
 
     def settle(self, assignment: Assignment, report: Report) -> Report:

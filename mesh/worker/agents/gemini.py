@@ -56,12 +56,18 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             _read_result(transcript, event)
 
 
-def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
-    prompt, cached = count(result, "stats", "input_tokens"), count(result, "stats", "cached")
+def _tokens(stats: object) -> dict[str, int]:
+    prompt, cached = count(stats, "input_tokens"), count(stats, "cached")
     # Only the total includes the reasoning.
-    output = max(count(result, "stats", "total_tokens") - prompt, 0)
-    output = output or count(result, "stats", "output_tokens")
-    transcript.add_tokens(fresh=prompt - cached, cached=cached, output=output)
+    output = max(count(stats, "total_tokens") - prompt, 0) or count(stats, "output_tokens")
+    return {"fresh": max(0, prompt - cached), "cached": cached, "output": output}
+
+
+def _read_result(transcript: Transcript, result: Mapping[str, Any]) -> None:
+    transcript.add_tokens(**_tokens(result.get("stats")))
+    match result:
+        case {"stats": {"models": dict(models)}}:
+            transcript.by_model = {name: Counts(**_tokens(it)) for name, it in models.items()}
     match result:
         case {"status": "success"}:
             transcript.has_ended = True
@@ -125,6 +131,7 @@ PROFILE: Final = Profile(
         ".gemini/tmp",
         r"[^/]+/chats/.+",
         lambda session: f"*/chats/session-*-{session[:8]}.json*",
+        subagents=lambda chat, session: chat.parent.glob(f"{session}/**/*.jsonl"),
         read_request=_read_request,
     ),
 )

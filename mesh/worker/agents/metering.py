@@ -46,7 +46,7 @@ NOTHING: Final = Counts()
 
 @define
 class Meter:
-    """What has been charged for one session: its last *totals*, and the turns *since*."""
+    """What has been charged for one session: its last *totals*, and what they lack, *since*."""
 
     totals: Counts = NOTHING
     since: Counts = NOTHING
@@ -65,17 +65,21 @@ class Meter:
     def stored(self) -> list[float | None]:
         return [*self.totals, *self.since]
 
-    def charge(self, own: Counts, totals: Counts | None) -> Counts:
-        """Return the usage of a turn that has reported its *own*, and perhaps new *totals*."""
+    def charge(self, own: Counts, totals: Counts | None, summed: Counts | None = None) -> Counts:
+        """
+        Return the usage of a turn: its *own*, and what new *totals* have beyond all charges.
+
+        *summed* is the part of *own* that the totals are sure to hold; by default all of it.
+        """
         if totals is None:
             self.since = self.since.plus(own)
             self.priced_tokens = 0 if own.cost_usd is None else own.tokens
             return own
-        # The totals hold as much of what was charged before as leaves room for this turn.
-        bases = (self.totals.plus(self.since), self.totals)
-        base = next((b for b in bases if totals.tokens - b.tokens >= own.tokens), NOTHING)
-        used = totals.less(base).at_least(own)
-        earlier = self.since.tokens if base is bases[0] and self.since.cost_usd is None else 0
-        self.priced_tokens = 0 if used.cost_usd is None else used.tokens + earlier
-        self.totals, self.since = totals, NOTHING
+        if totals.tokens - self.totals.tokens < (summed or own).tokens:
+            # The agent has started to count from zero again.
+            self.totals = self.since = NOTHING
+        charged = self.totals.plus(self.since)
+        used = totals.less(charged).at_least(own)
+        self.priced_tokens = 0 if used.cost_usd is None else totals.tokens - self.totals.tokens
+        self.totals, self.since = totals, charged.plus(used).less(totals)
         return used

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from pathlib import Path
 from typing import Any, Final
 
 from mesh.worker.agents import opencode_database
 from mesh.worker.agents.conversations import Conversation
-from mesh.worker.agents.metering import NOTHING, Counts
+from mesh.worker.agents.requests import Request
 from mesh.worker.agents.transcript import AgentError, Launch, Profile, Transcript, count, number
 from mesh.worker.sandbox.logins import Credentials, Document, Login, below, parse_document
 
@@ -38,7 +39,14 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
         case {"type": "step_start"}:
             transcript.set_answer("")
             # Its usage comes only after its tools, too late for a budget to stop the next request.
-            transcript.unreported = transcript.repeated
+            _step(transcript, event.get("part"))._replace(is_pending=True).add_to(
+                transcript.requests
+            )
+            transcript.has_ended = False
+            if transcript.error is not None:
+                # After an overflow it compacts the conversation, and goes on.
+                transcript.is_compacted |= transcript.error.is_overflow
+                transcript.error, transcript.has_recovered = None, True
         case {"type": "tool_use", "part": {"tool": "task", "state": {"status": "completed"}}}:
             # The requests of a subagent are not among the events.
             transcript.omits_usage = True
@@ -48,15 +56,8 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             if _REFUSAL.search(error):
                 transcript.record_refusal(tool)
         case {"type": "step_finish", "part": dict(step)}:
-            tokens = step.get("tokens")
-            transcript.add_tokens(
-                fresh=count(tokens, "input") + count(tokens, "cache", "write"),
-                cached=count(tokens, "cache", "read"),
-                output=count(tokens, "output") + count(tokens, "reasoning"),
-            )
-            transcript.repeated, transcript.unreported = _repeated(tokens), NOTHING
-            if (cost := number(step, "cost")) is not None:
-                transcript.cost_usd = (transcript.cost_usd or 0) + cost
+            _step(transcript, step).add_to(transcript.requests)
+            _add_usage(transcript, step)
             reason = step.get("reason")
             transcript.has_ended = reason != "tool-calls"
             transcript.aborted = _ABORTED.get(str(reason))
@@ -65,13 +66,36 @@ def _read_event(transcript: Transcript, event: Mapping[str, Any]) -> None:
             message = f"{error.get('name', 'error')}: {data.get('message', '')}"
             status, name = count(data, "statusCode") or None, error.get("name")
             transcript.error = AgentError(message, status, is_of_request=name == "APIError")
-            transcript.unreported = NOTHING
 
 
-def _repeated(tokens: object) -> Counts:
-    """Return a step's input as the next step would count it: from the cache, if there is one."""
-    cached = count(tokens, "cache", "read") + count(tokens, "cache", "write")
-    return Counts(0 if cached else count(tokens, "input"), cached, 0, None)
+def _add_usage(transcript: Transcript, step: object) -> None:
+    transcript.add_tokens(
+        fresh=count(step, "tokens", "input") + count(step, "tokens", "cache", "write"),
+        cached=count(step, "tokens", "cache", "read"),
+        output=count(step, "tokens", "output") + count(step, "tokens", "reasoning"),
+    )
+    if (cost := number(step, "cost")) is not None:
+        transcript.cost_usd = (transcript.cost_usd or 0) + cost
+
+
+def _request(message: str, thread: str, step: object) -> Request:
+    _add_usage(alone := Transcript(), step)
+    written = count(step, "tokens", "cache", "write")
+    return Request(message, alone.own, written=written, thread=thread)
+
+
+def _step(transcript: Transcript, part: object) -> Request:
+    message = part.get("messageID") if isinstance(part, dict) else None
+    return _request(str(message or transcript.own.tokens), transcript.session or "", part)
+
+
+def _stored_requests(folder: Path, session: str) -> Iterator[Request]:
+    for key, thread, data in opencode_database.answers(folder, session):
+        match message := parse_document(data) or {}:
+            case {"providerID": str(provider), "modelID": str(model)}:
+                request = _request(key, thread, message)
+                is_pending = not request.counts.tokens and "finish" not in message
+                yield request._replace(model=f"{provider}/{model}", is_pending=is_pending)
 
 
 def _read_log(transcript: Transcript, line: str) -> None:
@@ -123,6 +147,7 @@ PROFILE: Final = Profile(
         ".local/share/opencode",
         opencode_database.FILES,
         clean=opencode_database.keep_conversations,
+        stored_requests=_stored_requests,
         model=opencode_database.model_of,
     ),
 )

@@ -21,6 +21,15 @@ _KEPT: Final = frozenset(
         *("message", "part", "todo", "event", "event_sequence"),
     }
 )
+_ANSWERS: Final = """
+    WITH RECURSIVE family(id) AS (
+        VALUES (?) UNION SELECT session.id FROM session JOIN family ON parent_id = family.id
+    )
+    SELECT id, session_id, data FROM message
+    WHERE session_id IN family AND json_extract(data, '$.role') = 'assistant'
+        AND EXISTS (SELECT 1 FROM part WHERE message_id = message.id)
+    ORDER BY time_created, id
+"""
 
 
 @contextmanager
@@ -59,6 +68,13 @@ def _denials(rules: str | None) -> str | None:
     with suppress(ValueError, TypeError, AttributeError, RecursionError):
         return json.dumps([r for r in json.loads(rules or "") if r.get("action") == "deny"])
     return None
+
+
+def answers(folder: Path, session: str) -> Iterator[tuple[str, ...]]:
+    """Yield the id, session and JSON of each answer that has begun in *session* or a subagent's."""
+    for path in folder.glob("opencode*.db"):
+        with suppress(OSError), _opened(path, "ro") as database:
+            yield from (tuple(map(str, row)) for row in database.execute(_ANSWERS, (session,)))
 
 
 def model_of(folder: Path, session: str) -> str | None:

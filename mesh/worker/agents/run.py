@@ -10,8 +10,10 @@ from typing import Any, Final
 
 from attrs import define, evolve, field
 
+from mesh.core.tariffs import zero_cost_warning
+from mesh.worker.agents.bill import Bill
 from mesh.worker.agents.jobs import Incomplete, Job, Work
-from mesh.worker.agents.metering import NOTHING, Counts, Meter
+from mesh.worker.agents.metering import Meter
 from mesh.worker.agents.resuming import resuming
 from mesh.worker.agents.sessions import Session
 from mesh.worker.agents.transcript import AgentError, Profile, Transcript
@@ -83,8 +85,9 @@ class AgentRun:
     _prompt: str = field(init=False)
     _meter: Meter = field(factory=Meter, init=False)
     #: The usage of the turns before this one.
-    _used: Counts = field(default=NOTHING, init=False)
-    _priced_tokens: float = field(default=0, init=False)
+    _bill: Bill = field(factory=Bill, init=False)
+    #: The models whose cost of 0 has been warned of.
+    _warned: set[str] = field(factory=set, init=False)
     #: The run's totals so far. It is replaced and never changed, since another thread reads it.
     usage: Mapping[str, Any] = field(factory=dict, init=False)
     _metered_s: float = field(default=0, init=False)
@@ -112,7 +115,7 @@ class AgentRun:
             self._resumed, task = last.id, self.session.place.parent.name
             self.command = self._turn(resuming(self.job.prompt, last.prompt, task), last.id)
             self._meter, self._may_start_again = Meter.restore(last.counted), True
-        self.usage = self._usage(NOTHING, 0)
+        self.usage = self._usage(self._bill.with_turn(self.transcript, {}, Meter()))
 
     def feed(self, stream: Stream, text: str) -> None:
         transcript, reconnections = self.transcript, self.transcript.reconnections
@@ -134,7 +137,7 @@ class AgentRun:
         elif self._retrying_since_s is None:
             self._retrying_since_s = self.clock()
         elif not may_be_back and self.clock() - self._retrying_since_s > (
-            RETRY_S_MAX if transcript.has_begun or self._used.tokens else FIRST_RETRY_S_MAX
+            RETRY_S_MAX if transcript.has_begun or self._bill.used.tokens else FIRST_RETRY_S_MAX
         ):
             error = AgentError(f"is still waiting to retry after: {transcript.retrying}")
             # Only outages and rate limits are retried.
@@ -231,6 +234,7 @@ class AgentRun:
         self.transcript = Transcript(
             session=session,
             model=last.model,
+            free_models=last.free_models,
             refusals=[*last.refusals],
             omits_usage=last.omits_usage,
             is_overage=last.is_overage,
@@ -248,49 +252,36 @@ class AgentRun:
     def _charge(self) -> Transcript:
         """Add the usage of the turn that has ended to the run's, and return its transcript."""
         transcript = self.transcript
-        self._used = self._with_turn(self._meter)
-        self._priced_tokens += self._meter.priced_tokens
+        self._bill = self._with_turn(self._meter)
         self._remember()
         return transcript
 
-    def _with_turn(self, meter: Meter) -> Counts:
-        """Charge this turn to *meter*. An unreported request stays unpriced, and is estimated."""
-        turn = meter.charge(self._own(), self.transcript.totals)
-        return self._used.plus(turn).plus(self.transcript.unreported)
-
-    def _own(self) -> Counts:
-        """Return this turn's usage. Until the agent has summed it up, its files know more."""
+    def _with_turn(self, meter: Meter) -> Bill:
+        """Charge this turn to *meter*, and return the run's bill with it."""
         transcript = self.transcript
         if self.session is None:
-            return transcript.own
+            return self._bill.with_turn(transcript, {}, meter)
         requests = self.session.requests(transcript.session)
-        transcript.model = transcript.model or requests.model
-        return (
-            transcript.own
-            if transcript.totals or transcript.has_ended
-            else transcript.own.at_least(requests.used)
-        )
+        transcript.model, noted = transcript.model or requests.model, requests.turn
+        transcript.omits_usage &= all(it.thread == transcript.session for it in noted.values())
+        bill = self._bill.with_turn(transcript, noted, meter)
+        for model in sorted(bill.zero_priced - self._warned):
+            self._warned.add(model)
+            self.session.warn(zero_cost_warning(model))
+        return bill
 
     def _read_meter(self) -> None:
         meter, self._metered_s = evolve(self._meter), self.clock()
-        used = self._with_turn(meter)
-        if (usage := self._usage(used, self._priced_tokens + meter.priced_tokens)) != self.usage:
+        if (usage := self._usage(self._with_turn(meter))) != self.usage:
             self.usage = usage
             # The node logs this if the worker is killed, so no later run may charge it.
             self._remember(meter)
 
-    def _usage(self, used: Counts, priced_tokens: float) -> dict[str, Any]:
+    def _usage(self, bill: Bill) -> dict[str, Any]:
         session, model = self.transcript.session, self.transcript.model
-        fresh, cached, output = (count and round(count) for count in used[:3])
         return {
             **self.attempt,
-            "input_tokens": fresh,
-            "cached_tokens": cached,
-            "output_tokens": output,
-            "cost": used.cost_usd,
-            **(
-                {} if priced_tokens in {0, used.tokens} else {"priced_tokens": round(priced_tokens)}
-            ),
+            **bill.arguments,
             "agent": self.profile.name,
             "agent_session": session and session[:_LABEL_CHARACTERS_MAX],
             "model": model and model[:_LABEL_CHARACTERS_MAX],
@@ -339,7 +330,7 @@ class AgentRun:
         self._charge()
         self._leave_session()
         usage = {
-            **self._usage(self._used, self._priced_tokens),
+            **self._usage(self._bill),
             "seconds": round(self.clock() - self._started_s, 3),
             "no_verdict": has_no_verdict or None,
             "overage": transcript.is_overage or None,
@@ -390,7 +381,8 @@ class AgentRun:
         if transcript.aborted is not None:
             reason = f"{name} stopped before it had finished: {transcript.aborted}"
             return Report(Outcome.TASK_FAILED, reason[:REASON_CHARACTERS_MAX])
-        if exit_code == 0 and (transcript.has_ended or is_plain):
+        is_regular = exit_code == 0 or (exit_code == 1 and transcript.has_recovered)
+        if is_regular and (transcript.has_ended or is_plain):
             return None
         if exit_code == 0 and transcript.refusals:
             return self._refused()

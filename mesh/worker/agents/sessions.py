@@ -18,6 +18,7 @@ from attrs import define, evolve, field, frozen
 from mesh.storage import agent_sessions
 from mesh.storage.agent_sessions import FILES, SessionRecord
 from mesh.worker import confinement
+from mesh.worker.agents.conversations import PrivateHome
 from mesh.worker.agents.metering import Meter
 from mesh.worker.agents.models import Purpose
 from mesh.worker.agents.requests import Requests
@@ -45,7 +46,7 @@ class Session:
     model_option: tuple[str, ...] = ()
     _is_saved: bool = True
     #: The private home of a confined agent, while it runs.
-    _home: Path | None = None
+    _home: PrivateHome | None = None
     _requests: Requests = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -53,17 +54,14 @@ class Session:
 
     def requests(self, session: str | None) -> Requests:
         """Read what the agent has noted about its requests in *session* since the last call."""
-        conversation, folder = self.profile.conversation, self._conversations
-        if not (session and _ID.fullmatch(session) and (own := conversation.own(session))):
-            return self._requests
-        with suppress(OSError):
-            if self._home is not None:
-                conversation.read_private(self._requests, self._home)
-                return self._requests
-            for found in [folder] if self.record.is_confined else folder.glob(own):
-                for path in found.rglob("*.jsonl") if found.is_dir() else [found]:
-                    with path.open("rb") as file:
-                        self._requests.read(str(path.relative_to(folder)), file.fileno())
+        conversation, is_shared = self.profile.conversation, not self.record.is_confined
+        if session and _ID.fullmatch(session):
+            with suppress(OSError):
+                if self._home is not None:
+                    conversation.read_private(self._requests, self._home, session)
+                else:
+                    folder = self._conversations
+                    conversation.read(self._requests, folder, session, is_shared=is_shared)
         return self._requests
 
     @property
@@ -81,7 +79,7 @@ class Session:
 
         kept = self.place / FILES
         with self.profile.conversation.keeping(kept, home, clock=self.clock, warn=warn):
-            self._home = home
+            self._home = PrivateHome(home)
             try:
                 yield
             finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
@@ -12,6 +11,7 @@ from attrs import define, field, frozen
 
 from mesh.worker.agents.conversations import Conversation
 from mesh.worker.agents.metering import NOTHING, Counts
+from mesh.worker.agents.requests import Request
 from mesh.worker.confinement import STATE_FOLDER
 from mesh.worker.protocols import Fault
 from mesh.worker.sandbox.layout import Layout
@@ -20,7 +20,6 @@ from mesh.worker.sandbox.logins import Login
 #: Of a longer answer, the end is kept.
 ANSWER_CHARACTERS_MAX: Final = 200_000
 REFUSALS_MAX: Final = 20
-_COUNTED_MAX: Final = 256
 _STATE: Final = Conversation(STATE_FOLDER, ".+", clean=lambda _: None)
 
 _LOGIN: Final = re.compile(
@@ -115,8 +114,12 @@ class Transcript:
     Attributes:
         answer: The agent's latest message, unless it has used a tool since.
         totals: The usage of the whole session, from agents that report that.
+        summed: The part of this turn's usage that *totals* are sure to hold.
+        by_model: The totals of this turn for each model, from agents that report those.
+        requests: Those that the events tell of, by key.
+        free_models: The names of `mesh.freeModel`.
         aborted: Why the program stopped the model, although it reports a regular end.
-        omits_usage: Whether the counts miss some requests, and so are lower bounds.
+        omits_usage: Whether the events miss the requests of a subagent.
         refusals: The tools that it was not allowed to use.
         reset_at_s: When its exhausted quota resets, in Unix seconds.
         retrying: The error of a request that it is silently waiting to repeat.
@@ -142,18 +145,18 @@ class Transcript:
     has_responded: bool = False
     has_ended: bool = False
     is_fatal: bool = False
-    #: The messages that were counted last. Their usage is repeated, and subagents take turns.
-    counted: deque[str] = field(factory=lambda: deque(maxlen=_COUNTED_MAX))
+    summed: Counts = NOTHING
+    by_model: dict[str, Counts] = field(factory=dict)
+    requests: dict[str, Request] = field(factory=dict)
+    free_models: frozenset[str] = frozenset()
     aborted: str | None = None
     omits_usage: bool = False
     #: Whether the agent has replaced its conversation with a summary.
     is_compacted: bool = False
     #: Whether a subscription's allowance was used up, and paid credits served instead.
     is_overage: bool = False
-    #: The least that the next request takes, since it repeats the last one's input.
-    repeated: Counts = NOTHING
-    #: The least that a request has taken which is answered, but not reported yet.
-    unreported: Counts = NOTHING
+    #: Whether it has gone on after an error, for which it still exits with 1.
+    has_recovered: bool = False
 
     @property
     def own(self) -> Counts:
@@ -247,6 +250,7 @@ class Profile:
         resume: Returns the further arguments that continue a session.
         escape: Protects a prompt from syntax that the program would interpret.
         hides_cut_off: Whether its events do not tell when an answer hit the output limit.
+        variables: For its environment, unless the user has set them.
         login: What it needs in a sandbox.
         conversation: What a sandbox keeps of its home. By default, the folder of a `custom` agent.
     """
@@ -259,6 +263,7 @@ class Profile:
     resume: Callable[[str], list[str]] | None = None
     escape: Callable[[str], str] = str
     hides_cut_off: bool = False
+    variables: Mapping[str, str] = field(factory=dict)
     login: Login = field(factory=Login)
     conversation: Conversation = _STATE
 

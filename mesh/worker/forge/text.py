@@ -116,7 +116,9 @@ def sections(brief: PullRequestBrief, check: str | None, remarks: list[str]) -> 
     usage = brief["usage"]
     cost = [f"{usage['runs']} run{'s' * (usage['runs'] != 1)}", f"{usage['seconds']:,.0f} s"]
     cost += [f"{usage['tokens']:,} tokens"] if usage["tokens"] else []
-    if usage["cost_usd"] is not None:
+    if "estimated_cost_usd" in usage:
+        cost.append(f"an estimated ${usage['estimated_cost_usd']:.2f}")
+    elif usage["cost_usd"] is not None:
         cost.append(f"{'at least ' * bool(usage['unpriced_runs'])}${usage['cost_usd']:.2f}")
     checked = "None was run."
     if check is not None:

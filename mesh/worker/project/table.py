@@ -58,6 +58,11 @@ _AGENTS: Final = (
         metavar="AGENT[:MODEL]",
     ),
     Setting(
+        "free-models", Kind.SET, Change.NEVER, Group.AGENTS,
+        "This machine's runs on these models cost no dollars, and count only as runs and tokens.",
+        option=False, git="freeModel",
+    ),
+    Setting(
         "require-verdict", Kind.FLAG, Change.ACCEPT, Group.AGENTS,
         "Fail an attempt whose agent gives no verdict even when asked, instead of flagging it.",
     ),

@@ -1,7 +1,7 @@
 // Time series, drawn by uPlot.
 
 import { h, island } from './dom.js';
-import { compact, money } from './format.js';
+import { compact, costOf, money } from './format.js';
 import { refresh } from './router.js';
 
 const HEIGHT = 130;
@@ -29,8 +29,8 @@ export function charts({ since, series, usage }) {
     chart('Tasks done', sum(series.done).toLocaleString(), series.done, { tone: 'good', bars: true }),
     chart('Open tasks', series.open.at(-1).toLocaleString(), series.open, { tone: 'accent' }),
     chart('Failed attempts', sum(series.failures).toLocaleString(), series.failures, { tone: 'bad', bars: true }),
-    chart('Spend', usage.cost_usd == null ? 'Not reported' : money(usage.cost_usd),
-      series.cost_usd.map((cost) => (spent += cost)), { tone: 'warn', format: money }));
+    chart('Spend', costOf(usage) ?? 'Not reported',
+      (series.estimated_cost_usd ?? series.cost_usd).map((cost) => (spent += cost)), { tone: 'warn', format: money }));
 }
 
 async function plot(element, times, values, { bars, format }) {

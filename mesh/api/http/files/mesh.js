@@ -4,7 +4,7 @@ import { alertLine } from './alerts.js';
 import { call } from './api.js';
 import { charts } from './charts.js';
 import { h } from './dom.js';
-import { ago, compact, duration, money, time } from './format.js';
+import { ago, compact, costOf, duration, money, time } from './format.js';
 import { panel, segments, taskLink, viewHeading } from './parts.js';
 import { background } from './router.js';
 import { linkState, machineName, otherMachines, topology } from './topology.js';
@@ -52,8 +52,8 @@ export async function mesh(address) {
 
 function totals(row) {
   if (!row) return TOTALS.map(() => null);
-  const { runs, seconds, tokens, cost_usd: cost } = row.usage;
-  return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), cost != null && money(cost)];
+  const { runs, seconds, tokens } = row.usage;
+  return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), costOf(row.usage) ?? false];
 }
 
 export function budget({ of, limits, used: reported, percent, state, period_s: period, hard, estimated_cost_usd: cost = reported.cost_usd }) {

@@ -7,7 +7,7 @@ import { conflicted } from './conflicts.js';
 import { answerForm } from './decisions.js';
 import { button, h } from './dom.js';
 import { doneCount, finishedWork, goalState } from './finished.js';
-import { compact, duration, lastLine, money, plural, sentence, time } from './format.js';
+import { compact, costOf, duration, lastLine, plural, sentence, time } from './format.js';
 import { excerpt, markdown } from './markdown.js';
 import { budget } from './mesh.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
@@ -124,9 +124,9 @@ function metrics(summary) {
       `${plural(usage.runs, 'run')}, ${duration(usage.seconds)}`, landingCounts(data) && `; ${landingCounts(data)}`]),
     figure('Failed', ({ failed }) => failed.count.toLocaleString(), (data) => plural(failures(data), 'failed attempt'), summary?.failed.count > 0 && 'bad'),
     figure('Ran twice', ({ duplicated }) => duplicated.count.toLocaleString(), () => 'overlapping runs'),
-    figure('Cost', ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)), ({ usage }) => [
+    figure('Cost', ({ usage }) => costOf(usage) ?? '–', ({ usage }) => [
       usage.tokens == null ? 'no tokens reported' : `${compact(usage.tokens)} tokens`,
-      usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced`,
+      usage.estimated_cost_usd == null ? usage.unpriced_runs > 0 && `, ${usage.unpriced_runs} unpriced` : ', estimated',
     ]));
 }
 

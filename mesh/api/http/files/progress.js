@@ -1,7 +1,7 @@
 // The totals of `mesh report`: how far the tasks are, and how each model has done.
 
 import { h } from './dom.js';
-import { money, plural } from './format.js';
+import { costOf, plural } from './format.js';
 import { panel } from './parts.js';
 
 const SHARES = [['done', 'done', 'good'], ['awaiting_person', 'finished, waiting for a person', 'accent'], ['unfinished', 'unfinished', 'plain']];
@@ -22,7 +22,7 @@ export function progress({ work }) {
 
 const COLUMNS = {
   Runs: ({ usage }) => usage.runs.toLocaleString(),
-  Cost: ({ usage }) => (usage.cost_usd == null ? '–' : money(usage.cost_usd)),
+  Cost: ({ usage }) => costOf(usage) ?? '–',
   // An interrupted run is no failure.
   Landed: ({ landed, failed }) => (landed + failed ? `${Math.floor(100 * landed / (landed + failed))}%` : '–'),
 };

@@ -9,7 +9,7 @@ import { answerForm } from './decisions.js';
 import { changes, isEvidence } from './diff.js';
 import { button, draw, h, island, notify, showError } from './dom.js';
 import { openForm } from './form.js';
-import { compact, duration, money, plain, sentence, time } from './format.js';
+import { compact, costOf, duration, plain, sentence, time } from './format.js';
 import { logView } from './log.js';
 import { markdown, output } from './markdown.js';
 import { hasNotes, notesBar } from './notes.js';
@@ -209,7 +209,7 @@ function properties(task) {
       claim.lease === 'silent' ? h('p.warn', {}, 'Unresponsive; others may take over') : claim.away && h('p.warn', {}, 'Offline')]],
     ['Runs', usage?.runs > 0 && usage.runs.toLocaleString()],
     ['Time', usage?.seconds > 0 && duration(usage.seconds)],
-    ['Cost', usage?.cost_usd != null && money(usage.cost_usd)],
+    ['Cost', costOf(usage ?? {}) ?? false],
     ['Tokens', usage?.tokens != null && compact(usage.tokens)],
     ...task.budgets.map(({ of, percent }) => ['Budget', `${percent}% used in ${of.title}`]),
     ...Object.entries(fields).filter(([name]) => !SHOWN_ELSEWHERE.has(name) && !BODY.test(name)).map(([name, value]) =>

@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { correctionTag } from './corrections.js';
 import { h, island } from './dom.js';
-import { compact, duration, money, plain, time } from './format.js';
+import { compact, costOf, duration, plain, time } from './format.js';
 import { markdown, output } from './markdown.js';
 import { icon, stageIcon } from './parts.js';
 import { to } from './router.js';
@@ -45,7 +45,7 @@ const entry = (key, symbol, title, at, ...body) => h('li', { 'data-key': key }, 
 function attempt({ attempt: number, run, node_id: machine, by, started, ended, outcome, reason, usage, agent, model, usage_is_partial: isPartial }) {
   const [text, stage] = OUTCOMES[outcome] ?? [outcome, 'cancelled'];
   const facts = [by, agent, model, ended && duration(usage.seconds), usage.tokens != null && `${compact(usage.tokens)} tokens`,
-    usage.cost_usd != null && `${isPartial ? 'at least ' : ''}${money(usage.cost_usd)}`].filter(Boolean);
+    costOf(usage) && `${isPartial ? 'at least ' : ''}${costOf(usage)}`].filter(Boolean);
   return entry(`attempt ${machine} ${number}`, stageIcon(stage, { 'aria-hidden': 'true' }),
     [h('b', {}, `Run ${run}`), ` ${text}`], ended ?? started,
     h('p.meta', {}, facts.join(' · '), ' · ', h('a.link', { href: to({ tab: 'log', attempt: number }), 'aria-label': `Log of run ${run}` }, 'Log')),

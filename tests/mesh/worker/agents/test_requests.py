@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from mesh.worker.agents.bill import Bill
 from mesh.worker.agents.driver import PROFILES
 from mesh.worker.agents.metering import Counts, Meter
 from mesh.worker.agents.requests import Requests
@@ -55,7 +56,7 @@ def test_each_request_counts_once_in_its_own_turn(agent, tmp_path, monkeypatch):
                 while data:
                     data = data[file.write(data[: random.randrange(1, 400)]) :]
                     requests.read("session", file.fileno())
-                assert requests.used == Counts(240, 160, 28), seed
+                assert [it.counts for it in requests.turn.values()] == [Counts(60, 40, 7)] * 4, seed
 
 
 @pytest.mark.parametrize(("totals", "priced"), [(1_000, 1_000), (100, 100)])
@@ -71,6 +72,7 @@ def test_opencodes_request_counts_while_its_tools_run(cached, least):
     transcript, unreported = Transcript(), []
     tokens = {"input": 60, "output": 7, "cache": {"read": cached, "write": cached}}
     for kind in ("step_start", "step_finish") * 2:
-        PROFILES["opencode"].read_event(transcript, {"type": kind, "part": {"tokens": tokens}})
-        unreported.append(transcript.unreported)
-    assert unreported == [Counts(), Counts(), least, Counts()]
+        part = {"tokens": tokens} if kind == "step_finish" else {}
+        PROFILES["opencode"].read_event(transcript, {"type": kind, "part": part})
+        unreported.append(Bill().with_turn(transcript, {}, Meter()).used.less(transcript.own))
+    assert unreported == [Counts(0, 0, 0), Counts(0, 0, 0), least, Counts(0, 0, 0)]
