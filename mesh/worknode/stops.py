@@ -29,6 +29,7 @@ from capability.values import Value
 from crdt.cells import LOG, REGISTER, SET, CellKey, DotCell, RegisterCell, dot_entry, dot_index
 from crdt.classes import frozen
 from mesh.core.writes import AddToSet, Append, RemoveFromSet, SetRegister, Write
+from mesh.worknode.bookkeeping import STOP_MARKS, STOPS
 from mesh.worknode.delivery import QUESTION
 from mesh.worknode.goals import is_goal
 from mesh.worknode.kinds import KindRegistry
@@ -137,9 +138,9 @@ class Barrier(NamedTuple):
         return RULES[type(self.stop)]
 
 
-_STOPS: Final[CellKey] = (NS_PLAIN, "_stops", SET)
+_STOPS: Final[CellKey] = (NS_PLAIN, STOPS, SET)
 #: A mark is empty, unless its entry sets `agents_max` to 0: then it keeps the real limit.
-_MARKS: Final[CellKey] = (NS_PLAIN, "_stop_marks", LOG)
+_MARKS: Final[CellKey] = (NS_PLAIN, STOP_MARKS, LOG)
 _PAUSE: Final[CellKey] = (NS_PLAIN, "_pause", REGISTER)
 _QUESTION: Final[CellKey] = (NS_PLAIN, QUESTION, REGISTER)
 _STATUS: Final[CellKey] = (*STATUS, REGISTER)

@@ -28,8 +28,6 @@ _PREFIX: Final = "_text:"
 #: A log in the namespace of the text that it is about. A mark has `fields`, and `by` if a person
 #: has changed them.
 MARKS: Final = "_edits"
-#: The log of the incidents that the author of each comment had seen.
-RESPONSES: Final = "_responses"
 #: The fields that merge, each with the cell that holds its live versions.
 VERSION_CELLS: Final[Mapping[str, CellKey]] = {
     name: (ops.NS_PLAIN, _PREFIX + name, MULTI)
@@ -53,7 +51,7 @@ def is_about_edit(operation: ops.Op) -> bool:
     """Return whether *operation* only records the ancestry or the author of another change."""
     payload = operation.payload
     if isinstance(payload, ops.Append):
-        return payload.name in {MARKS, RESPONSES}
+        return payload.name == MARKS
     return isinstance(payload, ops.MultiValue) and payload.name.startswith(_PREFIX)
 
 

@@ -16,6 +16,7 @@ from capability.ops import NS_PLAIN
 from crdt.cells import MULTI, DotCell
 from mesh.core.writes import SetMulti, Write
 from mesh.worknode import stops
+from mesh.worknode.bookkeeping import ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED
 from mesh.worknode.gates import checked_task, lineage
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.record import CLAIMABLE
@@ -23,8 +24,8 @@ from mesh.worknode.store import Store
 from mesh.worknode.view import kind_of
 
 #: Multi-value registers, so that the notes of people who were apart all count.
-ARCHIVED: Final = "_archived_unfinished"
-CANCELLED: Final = "_cancelled_unfinished"
+ARCHIVED: Final = ARCHIVED_UNFINISHED
+CANCELLED: Final = CANCELLED_UNFINISHED
 #: The items that a note covers. For further ones, only a later landing is flagged.
 NOTED_MAX: Final = 2_000
 _ID_BYTES: Final = 6

@@ -22,6 +22,7 @@ from mesh.operations.args import HistoryArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.replica.state.rejections import describe_rejection
+from mesh.worknode.bookkeeping import BOOKKEEPING
 from mesh.worknode.levels import DECISIONS
 from mesh.worknode.resolve import resolve
 from mesh.worknode.schema import NAMESPACE_NAMES
@@ -126,6 +127,8 @@ def _rows_of(
     for index in range(len(data.ops)):
         op = parse_op(data, index)
         if op is None or op.node != worknode_id or is_about_edit(op):
+            continue
+        if getattr(op.payload, "name", "") in BOOKKEEPING:
             continue
         is_skipped = (entry.id, index) in skipped
         rows.append(

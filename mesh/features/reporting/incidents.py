@@ -26,6 +26,7 @@ from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
 from mesh.replica.replica import Replica
 from mesh.worknode import withdrawals
+from mesh.worknode.bookkeeping import RESPONSES
 from mesh.worknode.cancellation import overridden_decisions
 from mesh.worknode.gates import lineage
 from mesh.worknode.lifecycle.history import history_of
@@ -34,7 +35,6 @@ from mesh.worknode.stops import LANDING, Cancelled, CancelledGoal
 from mesh.worknode.store import Store
 from mesh.worknode.task_messages import task_messages
 from mesh.worknode.text import to_json
-from mesh.worknode.text_versions import RESPONSES
 
 #: From a Friday evening to the Monday evening after it.
 INCIDENT_MS: Final = 3 * 86_400_000

@@ -19,12 +19,12 @@ from mesh.features.agents.authority import is_person, is_restricted_to_fields, p
 from mesh.features.policy.edits import speaks_for_person
 from mesh.operations.context import Context
 from mesh.worknode import stops, withdrawals
+from mesh.worknode.bookkeeping import RESPONSES
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.record import CLAIMABLE
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import CANCELLED
 from mesh.worknode.text import from_json
-from mesh.worknode.text_versions import RESPONSES
 from mesh.worknode.view import kind_of
 
 #: A larger batch is an import's, and may have no room for more.

@@ -11,6 +11,7 @@ from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import Claim, Create, Move, Op, Release, Result
 from crdt.classes import frozen
 from crdt.codec import Value
+from mesh.worknode.bookkeeping import BOOKKEEPING
 
 _ENDED: Final = {True: "task.completed", False: "task.failed"}
 
@@ -78,16 +79,18 @@ class EventDrafts:
             self._others.append((ended, op.node, payload.attempt))
         elif isinstance(payload, Release):
             self._others.append(("task.released", op.node, ()))
-        else:
+        elif (name := getattr(payload, "name", "")) not in BOOKKEEPING:
             names = self._fields.get(op.node)
             if names is None:
                 names = self._fields[op.node] = {}
-            names[getattr(payload, "name", "")] = None
+            names[name] = None
 
     def note_fields(self, written: Iterable[tuple[WorknodeId, str]]) -> None:
         """Record plain writes, given as (item, field name)."""
         fields = self._fields
         for node, name in written:
+            if name in BOOKKEEPING:
+                continue
             names = fields.get(node)
             if names is None:
                 fields[node] = {name: None}

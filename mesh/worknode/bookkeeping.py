@@ -1,0 +1,22 @@
+"""
+Hidden fields that only accompany another write of their entry, to decide its races.
+
+Events and `mesh history` leave them out, so that programs and triggers see each change once.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+#: Of `mesh.worknode.stops`.
+STOPS: Final = "_stops"
+STOP_MARKS: Final = "_stop_marks"
+#: Of `mesh.features.reporting.responses`.
+RESPONSES: Final = "_responses"
+#: Of `mesh.worknode.withdrawals`.
+ARCHIVED_UNFINISHED: Final = "_archived_unfinished"
+CANCELLED_UNFINISHED: Final = "_cancelled_unfinished"
+
+BOOKKEEPING: Final = frozenset(
+    {STOPS, STOP_MARKS, RESPONSES, ARCHIVED_UNFINISHED, CANCELLED_UNFINISHED}
+)
