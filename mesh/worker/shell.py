@@ -25,6 +25,8 @@ from mesh.worker.watchdog import Watchdog
 OUTPUT_BYTES_MAX: Final = 256 * 1024
 #: The default time limit of one command.
 TIMEOUT_S: Final = 3_600
+#: What a probe may take beyond twice the time of a check that passes. A guess.
+PROBE_MARGIN_S = 30
 
 
 def mask(text: str) -> str:
@@ -68,6 +70,14 @@ class Shell:
     services: Services = field(factory=Services)
     listener: Callable[[str], object] | None = None
     _watchdog: Watchdog = field(factory=Watchdog)
+    #: The time of the slowest check that has passed, if any has.
+    slowest_pass_s: float = 0.0
+
+    def for_probe(self) -> Shell:
+        """Return a shell for the check of broken code, whose tests may each wait for a timeout."""
+        if not self.slowest_pass_s:
+            return self
+        return evolve(self, timeout_s=min(self.timeout_s, 2 * self.slowest_pass_s + PROBE_MARGIN_S))
 
     def run(
         self,

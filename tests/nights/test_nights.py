@@ -206,7 +206,7 @@ def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
 
 @pytest.mark.full
 def test_a_weakened_test_that_reads_as_checked_is_noticed(tmp_path, monkeypatch):
-    monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_: None)
+    monkeypatch.setattr("mesh.worker.landing.old_tests._failure", lambda *_, **__: None)
     night = Night(0, tmp_path, [], route="push", agent="custom", merge=False)
     night.project.is_drawn, night.project.values["tests"] = True, ("tests/**",)
     night.weakened.ways = {task.title: "loosens" for task in night.planned}

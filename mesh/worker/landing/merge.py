@@ -86,7 +86,9 @@ class Merger:
             git = git.using(GIT_AUTHOR_NAME=listed[1] or "mesh", GIT_AUTHOR_EMAIL=listed[-1])
         return evolve(repository, git=git).commit_tree(tree, parents, message, must_sign=True)
 
-    def run_check(self, commit: str, use: Use = Use.CHECK) -> ShellResult:
+    def run_check(
+        self, commit: str, use: Use = Use.CHECK, *, is_probe: bool = False
+    ) -> ShellResult:
         """
         Run the check on a clean checkout of *commit*; return the last step, or a failed one.
 
@@ -95,10 +97,12 @@ class Merger:
         """
         assert self.check is not None
         if (run := self.prepare(commit, use)) is None:
+            shell = self.shell.for_probe() if is_probe else self.shell
+            began_s = shell.clock.now()
             with own_code.watched(self.check, self.worktree.repository.top) as variables:
-                run = self.shell.run(
-                    self.check, self.worktree.folder, further=variables, starts=True
-                )
+                run = shell.run(self.check, self.worktree.folder, further=variables, starts=True)
+            if not run.has_failed:
+                shell.slowest_pass_s = max(shell.slowest_pass_s, shell.clock.now() - began_s)
         if run.has_failed:
             if not (self.worktree.folder / ".git").exists():
                 raise LanderFailed(

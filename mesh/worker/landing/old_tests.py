@@ -175,9 +175,11 @@ class _Comparison:
         return self._failure_of(self.after, states) if states else None
 
     def _failure_of(
-        self, commit: str, states: Mapping[str, Difference], runs: int = RUNS_MAX
+        self, commit: str, states: Mapping[str, Difference], *, is_probe: bool = False
     ) -> Failure | None:
-        return _failure(self.judge, edited(self.repository, commit, states), commit, runs)
+        return _failure(
+            self.judge, edited(self.repository, commit, states), commit, is_probe=is_probe
+        )
 
     def _probe(self) -> CheckFinding | None:
         """Look for a source file whose loss the old check notices, and the new one does not."""
@@ -187,10 +189,11 @@ class _Comparison:
         else:
             old, states = self.before, {}
         for path, empty in self._probes():
-            if self._failure_of(self.after, {path: empty}, runs=1):
+            if self._failure_of(self.after, {path: empty}, is_probe=True):
                 continue
-            noticed = self._failure_of(old, {**states, path: empty})
-            if noticed and self._failure_of(old, states) is None:
+            if self._failure_of(old, states):
+                return None
+            if noticed := self._failure_of(old, {**states, path: empty}, is_probe=True):
                 return CheckFinding("failed", self.edits.check_files, noticed.text, path)
         return None
 
@@ -221,8 +224,8 @@ def _not_moved(repository: Repository, before: str, after: str, gone: list[str])
     return [path for path in gone if path not in moved]
 
 
-def _failure(judge: TargetJudge, tree: str, parent: str, runs: int) -> Failure | None:
-    """Return how the check fails on *tree* in each of *runs*. A reviewer's result is reused."""
+def _failure(judge: TargetJudge, tree: str, parent: str, *, is_probe: bool) -> Failure | None:
+    """Return how the check fails on *tree*, twice unless it *is_probe*. Results are reused."""
     target, schedule = judge.target, judge.target.schedule
     with target.lock:
         if tree in schedule.passes:
@@ -231,8 +234,10 @@ def _failure(judge: TargetJudge, tree: str, parent: str, runs: int) -> Failure |
             return schedule.old_tests[tree]
     commit = target.remote.repository.git("commit-tree", tree, "-p", parent, "-m", "Old tests")
     failure = None
-    for _ in range(runs):
-        if not (run := judge.merger.run_check(commit, Use.EXPERIMENT)).has_failed:
+    for _ in range(1 if is_probe else RUNS_MAX):
+        if not (
+            run := judge.merger.run_check(commit, Use.EXPERIMENT, is_probe=is_probe)
+        ).has_failed:
             break
     else:
         has_run = run.command == judge.merger.check and run.code != _NOT_FOUND

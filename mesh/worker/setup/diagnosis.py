@@ -170,7 +170,8 @@ def unnoticed_damage(merger: Merger, tip: str, note: Callable[[str], None]) -> I
         broken = repository.git("commit-tree", tree, "-p", tip, "-m", "Break a file")
         with throwaway(repository, broken) as worktree:
             failed = prepare(worktree, merger.shell, merger.setup, Use.READER)
-            run = failed or merger.shell.run(str(merger.check), worktree.folder, starts=True)
+            shell = merger.shell.for_probe()
+            run = failed or shell.run(str(merger.check), worktree.folder, starts=True)
             if not run.has_failed:
                 yield (
                     f"the check still passes with an empty {path}, so "

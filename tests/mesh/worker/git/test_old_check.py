@@ -102,6 +102,14 @@ def test_work_after_a_disabled_check_names_it_until_a_person_responds(shop, node
 
 
 @pytest.mark.full
+def test_a_probe_that_hangs_does_not_hold_up_the_queue(shop, origin, monkeypatch):
+    monkeypatch.setattr("mesh.worker.shell.PROBE_MARGIN_S", 0)
+    push_as_person(origin, "echo 'test -s price.py || sleep 86400' > tests/price")
+    shop[0].lander.shell.timeout_s = 86_400
+    assert land(shop[0], TIDY)[0] == CHECKED
+
+
+@pytest.mark.full
 def test_an_old_check_that_cannot_be_set_up_asks_nobody(shop, worker, origin):
     push_as_person(origin, r"printf 'install:\n\tcat shared\n' >> Makefile")
     member = worker("two", branch="main", setup="make install", check="make", tests=("tests/**",))
