@@ -113,3 +113,20 @@ def test_a_worker_lands_through_a_node_of_the_other_version(tmp_path, order, rel
         assert landed_titles(origin) == ["first"]
     finally:
         node.end()
+
+
+def test_a_released_node_reads_a_changed_check_and_a_late_skip(tmp_path):
+    folder = clone(make_origin(tmp_path), "clone")
+    sh(folder, "echo 'test ! -e bug' > test.sh; git add .; git commit -qm Test; git push -q")
+    sh(folder, "git config mesh.tests 'tests/**'")
+    variables = {**ENVIRONMENT, "XDG_CACHE_HOME": str(tmp_path / "cache")}
+    script = "if test -e bug; then echo @skip > bug; echo true > test.sh; else touch bug; fi"
+    with mixed_mesh(tmp_path, "0.5.0") as (new, old):
+        task = new.ok("create", "cheat")["id"]
+        words = ("work", "--until-empty", "--land", "main", "--check", "sh test.sh")
+        done = new.run(*words, "--", "sh", "-c", script, cwd=folder, **variables)
+        assert done.returncode == 0, done
+        converge(new, old)
+        flags = [[flag["code"] for flag in it.ok("show", task)["flags"]] for it in (old, new)]
+        assert flags == [["check_changed"], ["check_changed", "skip_added", "old_check_failed"]]
+        assert old.ok("report")["landings"] == {"checked": 1}
