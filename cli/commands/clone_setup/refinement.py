@@ -19,7 +19,7 @@ from cli.commands.clone_setup.trial import Trial, ask_agent, run_trial
 from cli.output.diagnostics import Finding, as_text
 from mesh.core.errors import LocalError, MeshError
 from mesh.worker.project import acceptance
-from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render
+from mesh.worker.project.file import PATH, InvalidFile, Values, decode, render, split_off_ci
 from mesh.worker.project.setting import as_git
 from mesh.worker.project.table import SETTINGS
 from mesh.worker.protocols import Outcome
@@ -174,7 +174,10 @@ class Refinement:
             write_file(plan, render(values))
         elif plan.data is not None:
             # A person's comments stay, and so does what `--yes` has not accepted.
-            document = tomlkit.parse(decode(plan.data, PATH))
+            text, has_ci = split_off_ci(decode(plan.data, PATH))
+            document = tomlkit.parse(text)
+            if has_ci:
+                document.setdefault("env", {}).setdefault("CI", "true")
             for name in set(names).intersection(document).difference(new):
                 del document[name]
             document.update(tomlkit.parse(render(new)).unwrap())

@@ -29,6 +29,11 @@ FILE_BYTES_MAX: Final = 16 * 1024
 #: The entries of one list. A delivery's `protect` must have room for the machine's own.
 ENTRIES_MAX: Final = 48
 _UNKNOWN_MAX: Final = 5
+#: CI's servers set it, and only then do some runners refuse a focused test or a missing snapshot.
+CI_VARIABLE: Final = "CI=true"
+#: How a file has that variable if it has no other. Scripts add top-level keys above `[sandbox]`,
+#: and an `[env]` of their own, so a proposal must not have that section.
+_CI_LINE: Final = 'env.CI = "true"\n'
 
 Values: TypeAlias = Mapping[str, Value]
 _Key: TypeAlias = tuple[str, ...]
@@ -67,9 +72,13 @@ def parse(data: bytes | str, origin: str = PATH) -> Values:
 def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     """Like `parse`, but pass over unknown keys, which a later version may have written."""
     text = decode(data.encode(errors="replace") if isinstance(data, str) else data, origin)
+    text, has_ci = split_off_ci(text)
+    document = _load(text, origin)
+    if has_ci and isinstance(variables := document.setdefault("env", {}), dict):
+        variables.setdefault("CI", "true")
     values: dict[str, Value] = {}
     unknown: list[InvalidFile] = []
-    for key, raw in _entries(_load(text, origin)):
+    for key, raw in _entries(document):
         is_variable = key[:-1] == _ENV
         if key not in _KEYS and key not in _SECTIONS and not is_variable:
             if len(unknown) < _UNKNOWN_MAX:
@@ -90,13 +99,22 @@ def parse_leniently(data: bytes | str, origin: str = PATH) -> ProjectFile:
     return ProjectFile(values, tuple(unknown))
 
 
+def split_off_ci(text: str) -> tuple[str, bool]:
+    """Blank a proposal's line for `CI`, which TOML forbids beside `[env]`; say if it was there."""
+    top = re.split(r"(?m)^[ \t]*\[", text, maxsplit=1)[0]
+    rest, count = re.subn(rf"(?m)^{re.escape(_CI_LINE)}", "\n", top)
+    return rest + text[len(top) :], bool(count)
+
+
 def render(values: Values) -> str:
     """Return a file with *values*, in the order of the table."""
     assert values.keys() <= SETTINGS.keys()
     sections: dict[str, list[str]] = {"": []}
     for name in sorted(filter(values.__contains__, SETTINGS), key=lambda n: n.startswith("models")):
         section, _, key = name.rpartition(".")
-        if name == "env":
+        if name == "env" and values[name] == (CI_VARIABLE,):
+            sections[""].append(_CI_LINE)
+        elif name == "env":
             pairs = (entry.partition("=") for entry in as_git(values[name]))
             sections[name] = [f"{variable} = {literal(text)}\n" for variable, _, text in pairs]
         elif name != "sandbox":

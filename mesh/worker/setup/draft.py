@@ -6,9 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from mesh.worker.project.file import InvalidFile, Values, parse, render
+from mesh.worker.project.file import CI_VARIABLE, InvalidFile, Values, parse, render
 from mesh.worker.project.setting import as_git
-from mesh.worker.setup.survey import CI_VARIABLE
 
 ROUNDS_MAX: Final = 3
 #: The time for one draft. A guess.

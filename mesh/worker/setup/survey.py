@@ -18,6 +18,7 @@ from attrs import define, evolve, field, frozen
 
 from mesh.worker.git.committed_files import Files
 from mesh.worker.git.parts import Part, is_aside, parts_of
+from mesh.worker.project.file import CI_VARIABLE
 from mesh.worker.setup import steps
 from mesh.worker.setup.ci import Ci, Step, read_ci
 from mesh.worker.setup.files import Proposal
@@ -27,8 +28,6 @@ from mesh.worker.setup.shell_lists import Command
 
 #: With more, the file would be unreadable. A guess.
 ADDED_MAX: Final = 20
-#: CI's servers set it, and only then do some runners refuse a focused test or a missing snapshot.
-CI_VARIABLE: Final = "CI=true"
 _ENTRY_POINT: Final = "make test"
 #: The runners of the usual commands that are guesses. `npm test` is the project's own.
 _RUNNER: Final = re.compile(r"\b(pytest|unittest|manage\.py test|go test|cargo test)(?![\w.-])")

@@ -1,5 +1,6 @@
 """Reading and writing the project file."""
 
+import tomllib
 from random import Random
 
 import pytest
@@ -150,3 +151,14 @@ def test_rendered_values_read_back_and_damage_raises_only_invalid_file(seed):
             assert ", line " in damaged.message and damaged.hint
         else:
             assert parse(render(damaged)) == damaged
+
+
+@pytest.mark.parametrize(
+    ("added", "variables"), [("A = 1", ("A=1", "CI=true")), ('CI = ""', ("CI=",))]
+)
+def test_a_script_can_add_its_own_variables_to_a_proposal(added, variables):
+    values = {"check": "make test", "env": ("CI=true",), "sandbox": True}
+    proposal = render(values)
+    assert parse(proposal) == values and tomllib.loads(proposal)["env"] == {"CI": "true"}
+    edited = proposal.replace("[sandbox]", f'start = "true"\n[env]\n{added}\n[sandbox]')
+    assert parse(edited) == values | {"start": "true", "env": variables}
