@@ -19,6 +19,7 @@ from mesh.api import joining
 from mesh.api.embedded import Node, with_services
 from mesh.api.node_thread import NodeThread
 from mesh.api.sdk.blocking import Blocking
+from mesh.api.sdk.connection import Unopened
 from mesh.api.sdk.errors import log_warning
 from mesh.api.sdk.session import Session
 from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
@@ -61,7 +62,7 @@ class _Plan:
             _check_address(address)
 
 
-class Membership:
+class Membership(Unopened):
     """The context manager that `join` returns. It yields the same sessions as that of `connect`."""
 
     def __init__(self, plan: _Plan, session: str) -> None:

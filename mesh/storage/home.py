@@ -350,9 +350,12 @@ class Home:
         except BlockingIOError as error:
             holder = os.pread(handle, _LOCK_BYTES_MAX, 0).decode(errors="replace").strip()
             os.close(handle)
+            hint = "stop it with `mesh down`, or use another --home"
+            if holder == str(os.getpid()):
+                hint = "this program has it open; reuse that session, or call mesh.connect(home=…)"
             raise HomeInUse(
                 f"{self.path} is in use by process {holder or '(unknown)'}",
-                hint="stop it with `mesh down`, or use another --home",
+                hint=hint,
             ) from error
         except OSError as error:
             os.close(handle)

@@ -7,12 +7,12 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from concurrent.futures import Future
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Never, Self, TypeVar
 
 from mesh.api.sdk.blocking_verbs import BlockingAliases
 from mesh.api.sdk.documents import Event, Named, name_of
 from mesh.api.sdk.helpers import require_process
-from mesh.api.sdk.mapping import Batch, Outcome
+from mesh.api.sdk.mapping import Batch, Outcome, refuse_extra
 from mesh.api.sdk.serving import TERMINATION
 from mesh.api.sdk.work import BlockingTask, Origin
 
@@ -88,9 +88,14 @@ class Blocking(BlockingAliases):
             )
 
     def map(
-        self, inputs: Iterable[Any], *, under: Named | None = None, key: str | None = None
+        self,
+        inputs: Iterable[Any],
+        *extra: Never,
+        under: Named | None = None,
+        key: str | None = None,
     ) -> Iterator[Outcome]:
         """Create a task for each input, and yield each as it ends; see `Session.map`."""
+        refuse_extra(extra)
         return self._outcomes(Batch(self.session, inputs, name_of(under), key), iter(inputs))
 
     def _outcomes(self, batch: Batch, inputs: Iterator[Any]) -> Iterator[Outcome]:
@@ -99,7 +104,7 @@ class Blocking(BlockingAliases):
                 try:
                     batch.add(next(inputs))
                 except StopIteration:
-                    batch.is_read = True
+                    batch.end_inputs()
             self.call(batch.step)
             while batch.outcomes:
                 yield batch.outcomes.popleft()

@@ -17,6 +17,7 @@ from mesh.api.sdk.documents import Named, Worknode, as_json, assigned, joined, n
 from mesh.api.sdk.errors import error_of
 from mesh.api.sdk.helpers import masked
 from mesh.api.sdk.values import json_text
+from mesh.core.errors import Conflict
 
 # `list` is a method below.
 Worknodes: TypeAlias = list[Worknode]
@@ -55,7 +56,8 @@ class BlockingVerbs:
         Create a task or other item; *kind* is its type, and *after* lists its dependencies.
 
         *key* makes the call idempotent: if the parent has a child with that key, it is returned
-        unchanged. *input* is a value for the task's worker, which reads it as `task.input`.
+        unchanged. *input* is a value for the task's worker, which reads it as `task.input`. If it
+        differs from the input of that child, Conflict is raised.
         """
         arguments = {
             "title": title,
@@ -74,7 +76,13 @@ class BlockingVerbs:
         result = self.ask("values_create", tasks=[[more.pop("title"), more]])
         if result["refusal"]:
             raise error_of(result["refusal"])
-        return Worknode(result["created"][0])
+        task = Worknode(result["created"][0])
+        if result["differs"]:
+            raise Conflict(
+                f"task {task.short} has the key {key!r:.60} already, but another input",
+                hint="use a new key for a new input",
+            )
+        return task
 
     def show(self, node: Named) -> Worknode:
         """Return an item; for a task, this includes its claim and dependencies."""
@@ -193,6 +201,15 @@ class BlockingVerbs:
         """
         return Worknode(self.ask("answer", node=name_of(node), text=text))
 
+    def questions(self, *, under: Named | None = None) -> Documents:
+        """List the open questions, each with its `task` and `text`."""
+        result: Documents = self.ask("questions", under=name_of(under))
+        return result
+
+    def cancel(self, node: Named, *, reason: str | None = None) -> Worknode:
+        """Cancel a task, which also stops its run."""
+        return Worknode(self.ask("cancel", node=name_of(node), reason=reason))
+
     def agents(self) -> Documents:
         """List the agents and the tasks that they are working on."""
         result: Documents = self.ask("agents")
@@ -279,9 +296,30 @@ class BlockingAliases(BlockingVerbs):
         )
         return str(result["ticket"])
 
+    def set_budget(
+        self,
+        node: Named,
+        *,
+        cost: float | None = None,
+        tokens: int | None = None,
+        runs: int | None = None,
+        per: str | None = None,
+        hard: bool = False,
+    ) -> None:
+        """Limit the spending below *node*. The arguments are the options of `mesh budget set`."""
+        self.ask(
+            "budget_set",
+            node=name_of(node),
+            cost=cost,
+            tokens=tokens,
+            runs=runs,
+            per=per,
+            hard=hard or None,
+        )
+
     def set_rate(self, node: Named, rate: str | None) -> None:
         """Limit the starts of tasks below *node* on all machines, as in `100/1m`; None lifts it."""
-        self.ask("budget_rate", node=name_of(node), rate="off" if rate is None else rate)
+        self.ask("budget_rate", node=name_of(node), rate="off" if rate is None else str(rate))
 
     def create_agent(
         self,

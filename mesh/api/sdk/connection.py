@@ -248,7 +248,19 @@ class SocketEvents:
             await request.aclose()
 
 
-class Connection:
+class Unopened:
+    """Explains the mistake of calling a session's method on what only opens the session."""
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> object:
+            message = f"{type(self).__name__!r} object has no attribute {name!r}"
+            if hasattr(Session, name):
+                message += f"; open the session first: `with … as m:`, and then m.{name}(…)"
+            raise AttributeError(message)
+
+
+class Connection(Unopened):
     """
     The context manager that `connect` returns.
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 import anyio
 
 from crdt.classes import field, frozen
-from mesh.api.sdk.errors import Unsupported, error_of
+from mesh.api.sdk.errors import Unsupported, error_of, log_warning
 from mesh.api.sdk.helpers import RETRY_S, masked, repeated
 from mesh.api.sdk.results import WAIT_S, Awaited, value_of
 from mesh.api.sdk.values import json_text
@@ -73,6 +73,7 @@ class Batch:
     """The tasks of one map. Its owner reads the inputs, on the thread that made them."""
 
     def __init__(self, session: Session, inputs: object, under: str | None, key: object) -> None:
+        self._is_unused = False
         is_iterable = isinstance(inputs, Iterable | AsyncIterable)
         if not is_iterable or isinstance(inputs, str | bytes):
             raise UsageError(
@@ -91,10 +92,15 @@ class Batch:
         self._total = len(inputs) if isinstance(inputs, Sized) else None
         self._unsent: list[_Input] = []
         self._open: dict[str, _Input] = {}
-        self._awaited = Awaited(session)
+        self._awaited = Awaited(session, _warn)
         self._read = self._ended = self._failed = self._open_characters = 0
         self._unsent_characters = 0
         self._began_s = self._stepped_s = time.monotonic()
+        self._is_unused = self._total != 0
+
+    def __del__(self) -> None:
+        if self._is_unused:
+            log_warning("a map was never iterated, so it has created no tasks; loop over it")
 
     @property
     def is_over(self) -> bool:
@@ -110,7 +116,11 @@ class Batch:
         is_late = bool(self._unsent) and time.monotonic() > self._stepped_s + _BATCH_S
         return has_room and not (self.is_read or is_full or is_late)
 
+    def end_inputs(self) -> None:
+        self.is_read, self._is_unused = True, False
+
     def add(self, value: object) -> None:
+        self._is_unused = False
         text = json_text(value, f"input {self._read}")
         self._unsent.append(_Input(self._read, value, text))
         self._read += 1
@@ -181,7 +191,7 @@ class Batch:
             )
 
     def _show_progress(self) -> bool:
-        if time.monotonic() < self._began_s + _QUIET_S or not (sys.stderr and sys.stderr.isatty()):
+        if time.monotonic() < self._began_s + _QUIET_S or not _is_terminal():
             return False
         total = self._read if self.is_read else self._total
         line = f"{self._ended:,} tasks" if total is None else f"{self._ended:,} of {total:,} tasks"
@@ -190,10 +200,29 @@ class Batch:
         return True
 
 
+def _is_terminal() -> bool:
+    return bool(sys.stderr and sys.stderr.isatty())
+
+
+def _warn(text: str) -> None:
+    if _is_terminal():
+        _draw("")
+    log_warning(text)
+
+
 def _draw(line: str) -> None:
     line = "".join(filter(str.isprintable, line))[: shutil.get_terminal_size().columns - 1]
     sys.stderr.write(f"\r{line}\x1b[K")
     sys.stderr.flush()
+
+
+def refuse_extra(arguments: tuple[object, ...]) -> None:
+    """The `map` of most other libraries takes a function first."""
+    if arguments:
+        raise UsageError(
+            "map takes only the inputs, and `under` and `key` by name",
+            hint="give the function to m.serve(handler), and the inputs to m.map(inputs)",
+        )
 
 
 class Map:
@@ -215,7 +244,7 @@ class Map:
                         await anext(inputs) if isinstance(inputs, AsyncIterable) else next(inputs)
                     )
                 except (StopIteration, StopAsyncIteration):
-                    batch.is_read = True
+                    batch.end_inputs()
             if batch.is_over:
                 raise StopAsyncIteration
             await batch.step()

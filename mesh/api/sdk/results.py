@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import count, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 import anyio
 
-from mesh.api.sdk.errors import TaskFailed
+from mesh.api.sdk.errors import TaskFailed, log_warning
 from mesh.api.sdk.helpers import RETRY_S
 from mesh.core.errors import BackPressure, Precondition, Unavailable, UsageError
 
@@ -43,9 +43,11 @@ def value_of(end: Mapping[str, Any]) -> Any:
 class Awaited:
     """Tasks whose ends are awaited; `why` explains the last wait in vain."""
 
-    def __init__(self, session: Session) -> None:
+    def __init__(self, session: Session, warn: Callable[[str], None] = log_warning) -> None:
         self.why = ""
-        self._session = session
+        self._session, self._warn = session, warn
+        #: Each lasting cause is logged once.
+        self._hints: set[str] = set()
         self._open: set[str] = set()
         #: The node's name for the tasks that it has been told, and those added since.
         self._watch: str | None = None
@@ -67,7 +69,11 @@ class Awaited:
             await anyio.sleep(min(wait_s, RETRY_S))
             return []
         ended: list[dict[str, Any]] = found["ended"]
-        self._watch, self.why = found["watch"], found["why"] or ""
+        why = found["why"] or {"text": "", "hint": None}
+        self._watch, self.why = found["watch"], why["text"]
+        if wait_s >= WAIT_S and why["hint"] and why["hint"] not in self._hints:
+            self._hints.add(why["hint"])
+            self._warn(f"no result yet: {self.why}; {why['hint']}")
         self._open.difference_update(end["id"] for end in ended)
         if not ended and self._session.state.place is None:
             await anyio.sleep(min(wait_s, _POLL_S))

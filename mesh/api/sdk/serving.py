@@ -70,6 +70,10 @@ class _Termination:
                 self._restore()
                 must_exit, self.is_requested = self.is_requested, False
         if must_exit:
+            # asyncio would log the exit as an error that nobody has retrieved.
+            with suppress(RuntimeError):
+                if task := asyncio.current_task():
+                    task.add_done_callback(lambda it: it.cancelled() or it.exception())
             raise SystemExit(128 + signal.SIGTERM)
 
 

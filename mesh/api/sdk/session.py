@@ -6,23 +6,24 @@ import os
 from abc import abstractmethod
 from collections.abc import AsyncIterable, Callable, Iterable
 from contextlib import nullcontext, suppress
+from difflib import get_close_matches
 from itertools import count
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Never
 
 import anyio
 
 from crdt.classes import define, frozen
 from mesh.api.sdk.documents import Named, name_of
 from mesh.api.sdk.events import Checkpoint, Events, Stream
-from mesh.api.sdk.mapping import Batch, Map
+from mesh.api.sdk.mapping import Batch, Map, refuse_extra
 from mesh.api.sdk.results import result_of
 from mesh.api.sdk.serving import TERMINATION, Server
 from mesh.api.sdk.state import SessionState
 from mesh.api.sdk.verbs import Aliases
 from mesh.api.sdk.work import RELEASE_S_MAX, Origin, Task, Work
 from mesh.core import sessions
-from mesh.core.errors import MeshError, Unavailable
+from mesh.core.errors import MeshError, NotFound, Unavailable
 from mesh.observe.processes import inspect_process
 from mesh.operations.specs import OPERATIONS
 
@@ -81,6 +82,8 @@ class Session(Aliases):
 
     async def ask(self, operation: str, /, **arguments: Any) -> Any:
         args = self.caller.arguments(operation, arguments)
+        if operation not in OPERATIONS:
+            return await self._ask_unknown(operation, args)
         is_ending = operation in _ENDING_OPERATIONS
         with self.state.ending(str(args.get("node"))) if is_ending else nullcontext():
             result = await self.perform(operation, args)
@@ -90,6 +93,17 @@ class Session(Aliases):
                     case {"next": {"id": task}} | {"id": task, "claim": {"won": True}}:
                         self.state.claimed.add(task)
         return result
+
+    async def _ask_unknown(self, operation: str, args: dict[str, Any]) -> Any:
+        """A newer node may have the operation, but a misspelling is more likely."""
+        try:
+            return await self.perform(operation, args)
+        except NotFound as error:
+            near = [name for name in OPERATIONS if name.startswith(f"{operation}_")]
+            near = near or get_close_matches(str(operation), OPERATIONS, cutoff=0.7)
+            guess = f"did you mean {' or '.join(near)}? " if near else ""
+            hint = f"{guess}docs/reference/cli.md lists the commands; put `_` between their words"
+            raise NotFound(error.message, hint=hint) from None
 
     def events(
         self,
@@ -171,7 +185,7 @@ class Session(Aliases):
     def map(
         self,
         inputs: Iterable[Any] | AsyncIterable[Any],
-        *,
+        *extra: Never,
         under: Named | None = None,
         key: str | None = None,
     ) -> Map:
@@ -182,10 +196,12 @@ class Session(Aliases):
 
         Args:
             inputs: Values with a JSON form.
+            extra: Refused; a function belongs to `serve`.
             under: The parent of the tasks.
             key: A name for the batch. A later call with the same parent and key finds its tasks
                 and yields all their outcomes. It raises Conflict at an input that differs.
         """
+        refuse_extra(extra)
         return Map(Batch(self, inputs, name_of(under), key), inputs)
 
     async def result(self, task: Named, timeout_s: float | None = None) -> Any:

@@ -18,7 +18,7 @@ from enum import Enum, auto
 from functools import partial
 from numbers import Integral, Real
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar
 
 import anyio
 
@@ -85,8 +85,8 @@ class ClaimedTask(Worknode):
     """A task that this agent has claimed, with the `result` to submit when the work ends."""
 
     __slots__ = (
-        "_has_values", "_input", "_is_settled", "_origin", "_scope", "_spent", "_stop", "is_ended",
-        "is_interrupted", "is_lost", "reported_s", "result", "session",
+        "_has_values", "_input", "_is_finishing", "_is_settled", "_origin", "_scope", "_spent",
+        "_stop", "is_ended", "is_interrupted", "is_lost", "reported_s", "result", "session",
     )  # fmt: skip
 
     def __init__(self, found: dict[str, Any], session: Session) -> None:
@@ -105,6 +105,8 @@ class ClaimedTask(Worknode):
         self._input: Any = None
         self._has_values, self._is_settled = True, False
         self._scope: anyio.CancelScope | None = None
+        #: Whether the run has made its last model call, so that stopping it would save nothing.
+        self._is_finishing = False
         #: Why the brake or a hard budget has stopped the run.
         self._stop: str | None = None
         #: The totals by model, apart for the calls with and without a cost.
@@ -133,6 +135,12 @@ class ClaimedTask(Worknode):
         if isinstance(self._input, Fail):
             raise self._input
         return self._input
+
+    def __missing__(self, key: str) -> NoReturn:
+        error = KeyError(key)
+        if isinstance(self._input, dict) and key in self._input:
+            error.add_note(f"that is a key of the task's input: task.input[{key!r}]")
+        raise error
 
     @property
     def is_from_loop(self) -> bool:
@@ -192,9 +200,13 @@ class ClaimedTask(Worknode):
             self.lose()
         self._raise_if_stopped()
 
-    async def _spend(self, model: str | None, **amounts: Any) -> None:
+    async def _spend(self, model: str | None, *, last: bool, **amounts: Any) -> None:
         given = {name: _number(value) for name, value in amounts.items() if value is not None}
         self._spent.add(str(model or ""), given)
+        is_cancelled = self._scope is not None and self._scope.cancel_called
+        self._is_finishing = last and not (is_cancelled or self.is_interrupted)
+        if self._is_finishing and self._stop:
+            self._stop, self.is_lost = None, False
         spent = self._spent.spent
         await _even_if_cancelled(partial((await self.session.state.queue()).spend, self, spent))
         self._raise_if_stopped()
@@ -216,6 +228,8 @@ class ClaimedTask(Worknode):
 
     def note_state(self, state: ClaimState, stop: str | None = None) -> None:
         """Take the node's news of the claim."""
+        if self._is_finishing:
+            stop = None
         if (stop or state is not ClaimState.HELD) and not (self.is_ended or self._is_settled):
             self._stop = self._stop or stop
             self.lose()
@@ -272,7 +286,9 @@ class ClaimedTask(Worknode):
             self.is_lost |= self._origin is Origin.SERVE
             await self._give_back("worker_abandon" if self._origin is Origin.SERVE else "release")
         elif self._stop:
-            _log.warning("task %s was stopped: %s", self.short, self._stop)
+            _log.warning(
+                "task %s was stopped: %s; see: mesh why %s", self.short, self._stop, self.short
+            )
             await self._end("worker_abandon", stopped=self._stop)
         elif self.is_interrupted:
             if self.is_from_loop:
@@ -310,7 +326,9 @@ class ClaimedTask(Worknode):
                 _log.error("task %s failed: %s", self.short, fail.reason)
                 await self._end("fail", reason=_reason(fail.reason), final=not fail.retry)
             else:
-                _log.error("task %s failed: %s", self.short, self.title, exc_info=error)
+                _log.error(
+                    "task %s failed: %s", self.short, _reason(_described(error)), exc_info=error
+                )
                 await self._end("fail", reason=_reason(_described(error)))
         except Conflict:
             # The task's new holder reports its outcome.
@@ -405,6 +423,7 @@ class Task(ClaimedTask):
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
+        last: bool = False,
         cache_write_tokens: int | None = None,
         cache_write_1h_tokens: int | None = None,
     ) -> None:
@@ -412,6 +431,8 @@ class Task(ClaimedTask):
         Add one model call to the task's usage. Then raise Stopped if the run must end.
 
         *cost* is in US dollars. Without it, a hard budget estimates it from *model* and the tokens.
+        *last* says that the run is about to return. Neither a budget nor the brake then stops it,
+        so the answer that was paid for is kept.
         *input_tokens* are those not read from the cache. They include *cache_write_tokens*, which
         include those that are cached for an hour.
         """
@@ -421,6 +442,7 @@ class Task(ClaimedTask):
             input_tokens=input_tokens,
             cached_tokens=cached_tokens,
             output_tokens=output_tokens,
+            last=last,
             cache_write_tokens=cache_write_tokens,
             cache_write_1h_tokens=cache_write_1h_tokens,
         )
@@ -497,6 +519,7 @@ class BlockingTask(ClaimedTask):
         input_tokens: int | None = None,
         cached_tokens: int | None = None,
         output_tokens: int | None = None,
+        last: bool = False,
         cache_write_tokens: int | None = None,
         cache_write_1h_tokens: int | None = None,
     ) -> None:
@@ -508,6 +531,7 @@ class BlockingTask(ClaimedTask):
             input_tokens=input_tokens,
             cached_tokens=cached_tokens,
             output_tokens=output_tokens,
+            last=last,
             cache_write_tokens=cache_write_tokens,
             cache_write_1h_tokens=cache_write_1h_tokens,
         )

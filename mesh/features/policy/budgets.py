@@ -241,13 +241,16 @@ def _view(context: Context, spending: Spending) -> BudgetView:
 
 def share_view(context: Context, budget: Budget, share: Share) -> ShareView:
     name, prefix = context.labels()(share.member), share.member.hex()[:8]
+    hint = f"reconnect it, or if it runs nothing: mesh forget {prefix} --everywhere"
+    if not context.is_running:
+        hint = "this node is off, so it reaches nobody; start it, or its program, and look again"
     return {
         "node_id": share.member.hex(),
         "name": name or prefix,
         "amounts": _amounts(share.amounts),
         "since": iso(share.since_ms),
         "lapses": iso(share.since_ms + 1_000 * budget.period_s) if budget.period_s else None,
-        "hint": f"reconnect it, or if it runs nothing: mesh forget {prefix} --everywhere",
+        "hint": hint,
     }
 
 

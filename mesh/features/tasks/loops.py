@@ -8,6 +8,7 @@ differs in that one session holds many tasks, so each call here is about several
 from __future__ import annotations
 
 import math
+from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -21,10 +22,11 @@ from capability.permissions import WRITE
 from crdt.classes import define, field
 from mesh.core.errors import Denied, MeshError, UsageError
 from mesh.core.sessions import Process, read_process
+from mesh.core.tariffs import Tariff
 from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.claim_views import Caller, WorkView
-from mesh.features.agents.prices import estimate_micros
+from mesh.features.agents.prices import UNKNOWN_RATES, estimate_micros, rates_of
 from mesh.features.agents.registry import loop_writes
 from mesh.features.agents.usage import MICROS_PER_USD, Reported, report_write
 from mesh.features.policy.running_totals import RunningTotals
@@ -60,6 +62,7 @@ STRAY_S: Final = 2.0
 #: A longer input is fetched by a call of its own.
 _INPUT_CHARACTERS_MAX: Final = 64 * 1024
 _OWNERS_MIN: Final = 1_024
+_WARNED_MAX: Final = 256
 _TOKENS: Final = ("input_tokens", "cached_tokens", "output_tokens")
 
 
@@ -108,6 +111,11 @@ class _Owners:
             self.by_task = {it: known for it, known in self.by_task.items() if it in held}
             self._prune_at = max(_OWNERS_MIN, 2 * len(self.by_task))
         self.by_task[task] = owner
+
+
+@define
+class _Unpriced:
+    warned: deque[tuple[str, str]] = field(factory=lambda: deque(maxlen=_WARNED_MAX))
 
 
 async def take(context: Context, args: LoopTakeArgs) -> Taken:
@@ -246,6 +254,19 @@ async def _end(
         await perform_all(context, [("release", {"node": id_text(task)})])
 
 
+def _warn_if_unpriced(context: Context, model: str) -> None:
+    """Warn once for each session and model, whose price has already been looked up."""
+    warned, key = context.services.get(_Unpriced).warned, (context.session, model)
+    if key not in warned and (not model or rates_of(Tariff(model)) is None):
+        warned.append(key)
+        fresh, output = UNKNOWN_RATES.plain, UNKNOWN_RATES.output
+        context.warn(
+            f"the price of the model {model!r:.60} is unknown, so the budget assumes ${fresh:g} "
+            f"for a million input tokens and ${output:g} for output; pass `cost` to task.spend, "
+            "or for a free model: git config --global mesh.freeModel NAME"
+        )
+
+
 async def _record_usage(
     context: Context, task: WorknodeId, attempt: int, spent: Sequence[tuple[str, Any]]
 ) -> None:
@@ -261,6 +282,9 @@ async def _record_usage(
         usage["model"] = model or usage.get("model")
     if is_hard(node.replica.store, task):
         whole = await estimate_micros(Reported(**usage), None, spent)
+        for model, given in spent:
+            if whole and given.get("cost") is None:
+                _warn_if_unpriced(context, model)
         usage["estimate_micros"] = whole and min(whole, USD_MAX * MICROS_PER_USD)
     if (node.node_key, attempt) in node.replica.store.task_state(task).claims:
         as_validator = not permission_filter(context, WRITE)(task)

@@ -23,7 +23,7 @@ from mesh.features.agents.claim_views import (
 )
 from mesh.features.query.listing import each_view, short_line
 from mesh.features.tasks.breakdown import is_settling
-from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter
+from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.outside_project import warn_of_outsiders
 from mesh.features.tasks.pacing import ReachedRates
 from mesh.operations.args import BacklogArgs
@@ -75,8 +75,19 @@ async def list_ready(
 ) -> list[WorknodeSummary]:
     """Return the JSON documents of up to *limit* tasks that the caller can claim now."""
     tasks = [(0, task_id) for task_id in islice(offered(context, task_filter), limit)]
+    if not tasks:
+        _warn_if_over_budget(context, task_filter)
     build_view = short_line if context.is_short else Views.view
     return [view async for _, view in each_view(context, tasks, make=build_view)]
+
+
+def _warn_if_over_budget(context: Context, task_filter: TaskFilter) -> None:
+    """Reports count such tasks as ready, so an empty list needs its reason."""
+    node, eligibility = context.node, Eligibility(context, task_filter)
+    ready = node.tasks.ready(node.now().wall_ms, under=eligibility.under)
+    task = next(filter(eligibility.selects, ready), None)
+    if task is not None and (obstacle := over_budget(context, task)):
+        context.warn(f"the next task {describe_obstacle(node.replica, obstacle)}")
 
 
 async def explain(context: Context, task_filter: TaskFilter, limit: int) -> list[ExplainedTask]:

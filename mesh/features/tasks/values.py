@@ -14,6 +14,7 @@ from mesh.core.json_values import VALUE_BYTES_MAX, is_same_input
 from mesh.features.agents.claim_views import describe_obstacle, standing_failure
 from mesh.features.tasks.eligibility import over_budget
 from mesh.features.tasks.item_watch import ItemWatch
+from mesh.features.tasks.pacing import ReachedRates
 from mesh.features.tasks.results import whole_result
 from mesh.operations.args import ValuesCreateArgs, ValuesInputArgs, ValuesResultsArgs
 from mesh.operations.context import Context
@@ -21,7 +22,8 @@ from mesh.operations.dispatch import OPERATIONS, perform
 from mesh.operations.envelope import failure, status_of
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.worknode.inputs import input_of
-from mesh.worknode.names import short_id
+from mesh.worknode.names import short_id, title_of
+from mesh.worknode.obstacles import WaitReason
 from mesh.worknode.resolve import resolve
 from mesh.worknode.stage import END_STAGES, Stage
 from mesh.worknode.text import id_text
@@ -31,6 +33,11 @@ from mesh.worknode.view import kind_of
 _KEPT_MAX: Final = 64
 #: Results in one response, so that reading them does not hold up the node.
 _ENDED_MAX: Final = 200
+_HINTS: Final = {
+    WaitReason.BUDGET: "`mesh report` has the amounts; raise it with m.set_budget, or wait",
+    WaitReason.NEEDS_ANSWER: "see m.questions(), or: mesh questions",
+    WaitReason.PAUSED: "to go on: mesh resume ITEM",
+}
 
 
 class CreatedMany(TypedDict):
@@ -50,12 +57,19 @@ class Ended(TypedDict):
     is_json: bool
 
 
+class Why(TypedDict):
+    """Why no task has ended, and the next step if that may need a person."""
+
+    text: str
+    hint: str | None
+
+
 class Results(TypedDict):
     """The tasks that have ended, the name under which the rest are watched, and why they wait."""
 
     ended: list[Ended]
     watch: str | None
-    why: str | None
+    why: Why | None
 
 
 @define
@@ -157,13 +171,25 @@ def _end_of(context: Context, task: WorknodeId) -> Ended | None:
     return {"id": id_text(task), "stage": stage, "text": text, "is_json": is_json}
 
 
-def _why_open(context: Context, tasks: set[WorknodeId]) -> str:
+def _why_open(context: Context, tasks: set[WorknodeId]) -> Why:
     """Describe the task that best explains a wait: a running one, else a ready one, else any."""
-    node, now_ms = context.node, context.node.now().wall_ms
+    node, replica, now_ms = context.node, context.node.replica, context.node.now().wall_ms
     by_stage = {node.tasks.stage(task, now_ms): task for task in tasks}
     if running := by_stage.get(Stage.RUNNING):
-        return f"{short_id(node.replica, running)} is running"
+        return {"text": f"{short_id(replica, running)} is running", "hint": None}
     task = by_stage.get(Stage.READY) or min(tasks)
-    obstacle = node.tasks.obstacle(task, now_ms) or over_budget(context, task)
-    why = describe_obstacle(node.replica, obstacle) if obstacle else "waits for a worker"
-    return f"{short_id(node.replica, task)} {why}"
+    short = short_id(replica, task)
+    obstacle = (
+        node.tasks.obstacle(task, now_ms)
+        or over_budget(context, task)
+        or ReachedRates(context).obstacle(task)
+    )
+    if obstacle is None:
+        hint = "unless all are busy, start one: m.serve(handler), or mesh work"
+        return {"text": f"{short} waits for a worker", "hint": hint}
+    text = f"{short} {describe_obstacle(replica, obstacle)}"
+    if obstacle.reason is WaitReason.BUDGET:
+        text += f" ({title_of(replica, obstacle.on[0])})"
+    elif reason := standing_failure(replica, task):
+        text += f"; it last failed with {reason}"
+    return {"text": text, "hint": _HINTS.get(obstacle.reason)}

@@ -55,6 +55,9 @@ def test_the_batch_is_labelled_and_a_second_run_calls_no_model(capsys, caplog):
     with mesh.init(home="hub") as m:
         m.call(function("set_limits"), m.session)
         m.call(function("print_labels"), m.session)
+        assert m.call(function("cost_of"), m.session, "/Reviews") == 0.1
+        assert m.call(function("cost_of"), m.session, m.list(under="/Reviews")[0].id) == 0.001
+        assert m.call(function("reply_to_all"), m.session).count("We are sorry.") == 50
         [budget] = m.show("/Reviews")["budgets"]
     assert (budget["used"]["runs"], budget["used"]["cost_usd"]) == (100, 0.1)
     assert budget["period_s"] == 86_400
@@ -74,7 +77,7 @@ def test_a_further_agent_joins_and_serves(monkeypatch):
 def test_the_handler_that_asks_gets_its_answer(m, jobs):
     task = m.create("x", under=jobs, input={"order": 7})
     m.serve(function("refund"), under=jobs, until_empty=True)
-    m.answer(task, "yes")
+    m.answer(m.questions(under=jobs)[0]["task"], "yes")
     m.serve(function("refund"), under=jobs, until_empty=True)
     assert m.result(task, timeout_s=0) == {"refunded": True}
 

@@ -273,10 +273,23 @@ def test_catching_a_stop_does_not_complete_the_task(m, jobs, stop):
     assert m.show(task).status in {"blocked", "pending"}
 
 
+def test_the_answer_of_a_last_call_is_kept_beyond_the_budget(m, jobs):
+    def handler(task):
+        if task.title == "1":
+            eventually(lambda: task.is_lost)
+        task.spend(cost=2, last=True)
+        return "paid"
+
+    m.set_budget(jobs, cost=1, hard=True)
+    tasks = fill(m, jobs, 3)
+    m.serve(handler, under=jobs, jobs=2, until_empty=True)
+    assert stages(m, tasks) == ["done", "done", "ready"]
+
+
 def test_a_stopped_thread_keeps_its_job(m, jobs):
     def handler(task):
         if not ready:
-            m.ask("cancel", node=task.id)
+            m.cancel(task)
             eventually(lambda: task.is_lost)
         ready.append(m.backlog(under=jobs)["ready"])
 
@@ -292,7 +305,7 @@ def test_a_run_ends_at_its_max_duration(m, jobs):
     assert stages(m, tasks) == ["failed"]
 
 
-def test_spending_adds_up_and_tokens_without_a_cost_are_estimated(m, jobs):
+def test_spending_adds_up_and_tokens_without_a_cost_are_estimated(m, jobs, caplog):
     m.ask("budget_set", node=jobs, cost=100, hard=True)
     with m.claim(m.create("x", under=jobs)) as task:
         task.spend(cost=Decimal("0.25"))
@@ -301,6 +314,7 @@ def test_spending_adds_up_and_tokens_without_a_cost_are_estimated(m, jobs):
                 task.spend(cost=wrong)
         task.spend(output_tokens=100_000)
         task.spend(cost=0.25, output_tokens=7)
+    assert len(caplog.records) == 1, "the unknown price is named once"
     usage = m.show(task)["usage"]
     assert (usage["cost_usd"], usage["estimated_cost_usd"], usage["tokens"]) == (0.5, 3.5, 100_007)
 
