@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Any, Final
 
 from cli.output.render import done, one_line, short, truncate
@@ -143,8 +144,20 @@ def budget_line(budget: Mapping[str, Any]) -> str:
     period = f"in the last {span(budget['period_s'])}" if budget["period_s"] else "in total"
     state = "" if budget["state"] == "ok" else f" ({budget['state']})"
     kind = ", hard limit" if budget.get("hard") else ""
+    if per_task := budget.get("per_task_usd"):
+        kind += f", {_usd(per_task)} a task"
     line = f"{budget['percent']} % used: {', '.join(parts)} {period}{kind}{state}"
+    if resumes_at := budget.get("resumes_at"):
+        line += f"\n    work resumes at {datetime.fromisoformat(resumes_at).astimezone():%F %H:%M}"
     return "\n    ".join([line, *map(_share_line, budget.get("out_of_reach", ()))])
+
+
+def costliest_lines(tasks: list[dict[str, Any]]) -> list[str]:
+    lines = [
+        f"  {short(task)}  {_usd(task['estimated_cost_usd']):>8}  {truncate(task['title'], 56)}"
+        for task in tasks
+    ]
+    return ["costliest tasks:", *lines] if lines else []
 
 
 def _share_line(share: Mapping[str, Any]) -> str:

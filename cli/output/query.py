@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable
 from typing import Any, Final
 
-from cli.output.policy import budget_line, usage_line
+from cli.output.policy import budget_line, costliest_lines, usage_line
 from cli.output.render import cell_width, one_line, or_dash, table, terminal_width, truncate
 from cli.output.reporting import (
     cause_lines,
@@ -72,6 +72,7 @@ def report(data: dict[str, Any]) -> str:
     if data.get("usage", {}).get("runs"):
         lines += [f"usage{when}: {usage_line(data['usage'])}"]
         lines += _models(data.get("models", []))
+    lines += costliest_lines(data.get("costliest", []))
     for budget in data.get("hard_budgets", ()):
         lines += f"budget of {plain(budget['of']['title'])}: {budget_line(budget)}".split("\n")
     lines += _contributions(work["by"])

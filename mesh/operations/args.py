@@ -159,6 +159,7 @@ class BudgetSetArgs(TypedDict):
     runs: int | None
     per: str | None
     hard: bool
+    per_task: float | None
 
 
 class BudgetShowArgs(TypedDict):

@@ -14,6 +14,7 @@ STEPS = {
     "comment": ("comment", {"text": "Noted"}),
     "agent-comment": ("comment", {"text": "Noted"}),
     "limit-cost": ("budget_set", {"hard": True}),
+    "limit-per_task": ("budget_set", {"hard": True}),
     "limit-runs": ("budget_set", {"hard": True}),
 }
 _AGENT = "@claude:1"

@@ -3,6 +3,7 @@
 from capability.ids import TRASH
 from capability.ops import NS_PLAIN
 from mesh.features.agents.questions import questions_of
+from mesh.features.policy.budget_registers import per_task_micros
 from mesh.features.policy.spending import budget_of
 from mesh.features.reporting.incidents import unhandled
 from mesh.operations.context import Context
@@ -86,6 +87,10 @@ def answers_name_questions(it):
 
 
 def limits_stand(it):
+    if last := _unlifted(it, "limit-per_task", "limit-per_task"):
+        limit = per_task_micros(it.machine.replica.store, id_bytes(it.world.project))
+        if limit not in [step.about * 10**6 for step in last]:
+            yield "an edit of a budget has changed the limit per task, which it did not name"
     for what, unit, scale in ("limit-cost", "cost_micros", 10**6), ("limit-runs", "runs", 1):
         if last := _unlifted(it, what, what):
             limit = budget_of(it.machine.replica.store, id_bytes(it.world.project)).limits.get(unit)

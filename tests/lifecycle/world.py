@@ -75,7 +75,7 @@ STARTS = {
     "asked": Start("ask", extras="ask requeue"),
     "incidents": Start("deliver", extras="comment agent-comment"),
     "archives": Start("deliver", extras="archive archive-project comment"),
-    "budgets": Start("limit-cost limit-runs", extras="limit-cost limit-runs"),
+    "budgets": Start("limit-cost limit-runs", extras="limit-cost limit-runs limit-per_task"),
     "paused-plan": Start("plan", goal={}, extras="pause-subtask brake-subtask resume-subtask"),
     "built-goal": Start("plan approve work work", goal={"judge": True}),
 }

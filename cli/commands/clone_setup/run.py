@@ -64,6 +64,8 @@ def set_up(
         plan.unattended = unattended.missing(app, plan.project.id, wish)
     elif wish:
         plan.unattended = Unattended(wish.usd or unattended.DEFAULT_USD)
+    if plan.unattended and plan.project.is_new and not is_confirmed:
+        plan.unattended = Unattended(plan.unattended.usd, limits_tasks=True)
     if is_confirmed:
         plan.values = _without_private_grants(app, plan)
     steps = list(plan.steps())

@@ -19,6 +19,7 @@ _USD_MAX: Final = 1_000_000
 #: The limit on runs is for agents that report no usage, so it should rarely stop another. Guesses.
 _RUNS_PER_USD: Final = 4
 _RUNS_MIN: Final = 200
+_PER_TASK_SHARE: Final = 1 / 5
 _DAY_S: Final = 86_400
 _QUESTION: Final = (
     "work unattended? Plans and requests for files then start without your approval, within a "
@@ -31,10 +32,12 @@ class Unattended:
     """The wish to work unattended. Without *usd*, an existing limit stays."""
 
     usd: float | None = None
+    limits_tasks: bool = False
 
     def __str__(self) -> str:
         limit = "its budget" if self.usd is None else f"{_dollars(self.usd)} a day"
-        return f"let the project work unattended, and stop its agents at {limit}"
+        each = ", or a fifth of that for one task" if self.limits_tasks else ""
+        return f"let the project work unattended, and stop its agents at {limit}{each}"
 
 
 def parse_usd(text: str) -> float:
@@ -95,9 +98,10 @@ def ask(app: App) -> Unattended | None:
     """Ask the two questions at the terminal. The end of the input declines."""
     if not confirm(_QUESTION, default=True):
         return None
-    while (text := answer(f"daily limit in US dollars [{DEFAULT_USD:g}]")) is not None:
+    question = f"daily limit in US dollars, of which one task may use a fifth [{DEFAULT_USD:g}]"
+    while (text := answer(question)) is not None:
         try:
-            return Unattended(parse_usd(text) if text else DEFAULT_USD)
+            return Unattended(parse_usd(text) if text else DEFAULT_USD, limits_tasks=True)
         except UsageError as error:
             app.warn(error)
     return None
@@ -113,7 +117,12 @@ def apply(app: App, project: str | None, wish: Unattended) -> None:
         runs = max(_RUNS_MIN, round(_RUNS_PER_USD * (usd or 0)))
     amounts = {"cost": usd, "tokens": limits.get("tokens"), "runs": runs}
     per = f"{period_s}s" if period_s else "total"
-    app.call("budget_set", {"node": project, **amounts, "per": per, "hard": True}, is_write=True)
+    settings = {"node": project, **amounts, "per": per, "hard": True}
+    view = app.call("budget_set", settings, is_write=True)
+    if wish.limits_tasks and "per_task_usd" not in view:
+        app.warning("the running node is too old to limit single tasks")
+    elif wish.limits_tasks and usd and view["per_task_usd"] is None:
+        app.call("budget_set", {"node": project, "per_task": usd * _PER_TASK_SHARE}, is_write=True)
     app.call("project_mode", {"node": project, "unattended": True}, is_write=True)
 
 
@@ -143,4 +152,9 @@ def _lines(mode: Mapping[str, Any], budget: Mapping[str, Any] | None) -> Iterato
         period_s = budget["period_s"]
         period = {_DAY_S: "a day", None: "in total"}.get(period_s) or f"in {span(period_s)}"
         yield f"it works unattended, and stops at {limits} {period}"
+        if per_task := budget.get("per_task_usd"):
+            yield (
+                f"a task that has cost {_dollars(per_task)} waits for you; to change that: "
+                f"mesh budget set {budget['of']['short']} --per-task USD"
+            )
         yield "a machine that sleeps keeps its share of that; to free it, stop its worker first"

@@ -27,6 +27,8 @@ UNITS: Final = ("runs", "tokens", "cost_micros")
 PERIOD: Final = "period_s"
 #: The key in `_budget` which says that the settings' own registers count.
 _BY_SETTING: Final = "by_setting"
+#: Older nodes know no such limit, so it has only its own register, which their edits leave alone.
+_PER_TASK: Final = "per_task_micros"
 
 #: The period and the limits. None is all time, or no limit.
 Settings: TypeAlias = Mapping[str, int | None]
@@ -43,6 +45,20 @@ def settings_of(store: Store, item: WorknodeId) -> Settings | None:
 
 def is_marked_hard(store: Store, item: WorknodeId) -> bool:
     return isinstance(_value(store, item, HARD_BUDGET), dict)
+
+
+def per_task_micros(store: Store, item: WorknodeId) -> int:
+    """Return what one task may cost below the hard budget of *item*; 0 for no limit."""
+    return _number(_value(store, item, _register(_PER_TASK))) or 0
+
+
+def per_task_writes(store: Store, item: WorknodeId, micros: int | None) -> list[Write]:
+    """Return the writes that set that limit. None keeps it, unless its budget was removed."""
+    if micros is not None:
+        return [SetRegister(item, *_register(_PER_TASK), micros)]
+    if per_task_micros(store, item) and not (_shown(store, item) and is_marked_hard(store, item)):
+        return [SetRegister(item, *_register(_PER_TASK), None)]
+    return []
 
 
 def soft_writes(store: Store, item: WorknodeId, settings: Settings) -> list[Write]:

@@ -58,7 +58,7 @@ def silence_s_max(node: Node, member: NodeKey) -> float:
     return max(_APART_S_MIN, APART_BEATS * (beat.beat_ms if beat else node.beats.beat_ms) / 1_000)
 
 
-def _is_near(node: Node, member: NodeKey) -> bool:
+def is_near(node: Node, member: NodeKey) -> bool:
     silent_s = node.beats.last_heard_s(member, node.now())
     return silent_s is not None and silent_s <= silence_s_max(node, member)
 
@@ -94,7 +94,7 @@ class BudgetShares:
         """Whether this member can have no share, and hears no other lasting one."""
         node = self.node
         return (self.is_unpublished or is_ephemeral(node.replica, node.node_key)) and not any(
-            _is_near(node, member) for member in self._members() if member != node.node_key
+            is_near(node, member) for member in self._members() if member != node.node_key
         )
 
     def out_of_reach(
@@ -143,9 +143,9 @@ class BudgetShares:
         node, key = self.node, f"{subtree.hex()} {member.hex()}"
         if member == node.node_key:
             return None
-        is_near, before = _is_near(node, member), self._contacts.get(key)
+        is_heard, before = is_near(node, member), self._contacts.get(key)
         note = before or present
-        if is_near and self._noted.get(key) != (
+        if is_heard and self._noted.get(key) != (
             sign := (node.beats.heard[member].heard_ms, limits)
         ):
             note, self._noted[key] = present, sign
@@ -154,9 +154,9 @@ class BudgetShares:
             self._unsaved.add(key)
         is_due = self._saved_ms is None or node.now().mono_ms >= self._saved_ms + _SAVE_MS
         has_grown = before is None or any(note.left.get(u, 0) > n for u, n in before.left.items())
-        if key in self._unsaved and (is_due or has_grown or not is_near):
+        if key in self._unsaved and (is_due or has_grown or not is_heard):
             self._save()
-        return None if is_near else note
+        return None if is_heard else note
 
     def _save(self) -> None:
         self._unsaved, self._saved_ms = set(), self.node.now().mono_ms

@@ -26,6 +26,7 @@ from mesh.features.agents.usage import (
 from mesh.features.policy import budget_registers
 from mesh.features.policy.budget_registers import PERIOD
 from mesh.features.policy.budget_shares import Share
+from mesh.features.policy.charges import room_at_ms
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.policy.spending import (
     UNITS,
@@ -100,6 +101,9 @@ class BudgetView(TypedDict):
     #: The cost that counts, which includes estimates and running totals.
     estimated_cost_usd: NotRequired[float]
     out_of_reach: NotRequired[list[ShareView]]
+    per_task_usd: NotRequired[float | None]
+    #: When it has room again, if it is exhausted and that is known.
+    resumes_at: NotRequired[str | None]
 
 
 class RecordedUsage(WorknodeRef):
@@ -116,6 +120,8 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     before = budget_registers.settings_of(store, subtree)
     was_hard = before is not None and budget_registers.is_marked_hard(store, subtree)
     has_mark = args["hard"] or was_hard
+    if args["per_task"] is not None and not has_mark:
+        raise UsageError("--per-task stops runs, so it needs a hard budget", hint="add --hard")
     kept = before if before and has_mark else {PERIOD: _PERIODS_S["day"], **dict.fromkeys(UNITS)}
     limits = Budget(None, args["runs"], args["tokens"], _micros(args["cost"])).limits
     if not limits and all(kept[unit] is None for unit in UNITS):
@@ -123,6 +129,7 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     named = {**limits, **({} if args["per"] is None else {PERIOD: _period_s(args["per"])})}
     if has_mark:
         writes = budget_registers.edit_writes(store, subtree, kept, named)
+        writes += budget_registers.per_task_writes(store, subtree, _micros(args["per_task"]))
     else:
         writes = budget_registers.soft_writes(store, subtree, {**kept, **named})
     await _store(context, writes)
@@ -236,6 +243,10 @@ def _view(context: Context, spending: Spending) -> BudgetView:
         view["hard"] = True
         view["estimated_cost_usd"] = used.by_unit(is_hard=True)["cost_micros"] / MICROS_PER_USD
         view["out_of_reach"] = [share_view(context, budget, share) for share in spending.shares]
+        per_task = budget_registers.per_task_micros(context.node.replica.store, spending.subtree)
+        view["per_task_usd"] = per_task / MICROS_PER_USD or None
+        room_ms = room_at_ms(context.node, spending)
+        view["resumes_at"] = None if room_ms is None else iso(room_ms)
     return view
 
 

@@ -15,6 +15,7 @@ from mesh.features.landing.pull_requests import PullRequestView
 from mesh.features.landing.receipts import LandingStatus
 from mesh.features.landing.revert_records import original_of
 from mesh.features.policy.budgets import BudgetView, hard_budgets_around
+from mesh.features.policy.charges import TaskCost, costliest
 from mesh.features.reporting.outcomes import (
     OVERAGE,
     DeliveryOutcome,
@@ -108,6 +109,7 @@ class Account(TypedDict):
     changed_tests: int
     changed_checks: int
     is_partial: bool
+    costliest: list[TaskCost]
     #: As they stand now, whatever the period.
     hard_budgets: list[BudgetView]
 
@@ -168,6 +170,7 @@ async def account(context: Context, root: WorknodeId, since_ms: int, until_ms: i
         ],
         "changed_tests": changed["tests"],
         "changed_checks": changed["check"],
+        "costliest": costliest(node, root, since_ms, until_ms),
         "hard_budgets": hard_budgets_around(context, root),
         "is_partial": max(count, others) > READ_MAX,
     }

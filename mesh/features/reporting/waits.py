@@ -30,6 +30,7 @@ from mesh.features.tasks.eligibility import is_unprepared_revert, over_budget
 from mesh.features.tasks.hard_budgets import whole_limits
 from mesh.features.tasks.instructions import conflicting_fields
 from mesh.features.tasks.pacing import ReachedRates
+from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.replanning import goes_to_planner
 from mesh.features.tasks.review import subject_of
 from mesh.features.tasks.takers import Takers
@@ -86,10 +87,11 @@ KINDS: Final = {
     "blocked": ("blocked", "mesh reopen {task}"),
     "cycle": ("in a dependency cycle", "remove a dependency: mesh dep remove {task} OTHER"),
     "whole_budget": (
-        "has used a whole limit of its budget",
+        "has used all that its budget allows one task",
         "see why with `mesh logs {task}`, then cancel it, or go on: mesh resume {task}",
     ),
     "after_reviews": ("little of the budget is left, so reviews go first", "mesh budget show"),
+    "costly": ("costly, so other work goes first", "see what it does: mesh logs {task}"),
     "rate": ("waiting for a rate", "wait, or raise it: mesh budget rate ITEM RATE"),
     "suspended": ("delivered, but stopped", "resume or reopen what stops it: mesh why {task}"),
     "paused": ("paused", "resume what is paused: mesh why {task}"),
@@ -131,7 +133,7 @@ class Waits:
             over = over_budget(self._context, task)
             spent = self._over_budget(task, over.on[0]) if over else None
             lasting = spent or next(iter(self.workers), None) or self._untaken(task)
-            return lasting or self._paced(task)
+            return lasting or self._paced(task) or self._yielding(task)
         if stage is Stage.NEEDS_ANSWER:
             asked = [one for one in questions_of(self._context, task) if not one["answer"]]
             text, since = (asked[-1]["text"], asked[-1]["at"]) if asked else ("a question", None)
@@ -166,6 +168,12 @@ class Waits:
             return None
         why = describe_obstacle(self._replica, obstacle)
         return self._own("rate", task, why, needs_person=False)
+
+    def _yielding(self, task: WorknodeId) -> Found | None:
+        if work_ahead(self._context.node, task) is None:
+            return None
+        why = "it has used a quarter of its budget, and goes on after the work that is under way"
+        return self._own("costly", task, why, needs_person=False)
 
     def _spent(self, subtree: WorknodeId) -> Found:
         # The budget of a finished goal is not listed, but still covers its follow-ups.

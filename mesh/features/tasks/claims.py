@@ -52,6 +52,7 @@ from mesh.features.tasks.delegation import OptIn, set_opt_in, wait_for_grant
 from mesh.features.tasks.eligibility import TaskFilter, over_budget
 from mesh.features.tasks.hard_budgets import is_costly
 from mesh.features.tasks.pacing import ReachedRates, paced
+from mesh.features.tasks.precedence import awaits_its_machine, work_ahead
 from mesh.features.tasks.ready import (
     explain,
     list_ready,
@@ -196,11 +197,21 @@ def _select(
     """Choose the task to try to claim next, and the seconds to wait before claiming it."""
     node, accept = context.node, task_filter.accept or (lambda _: True)
     choose = partial(_best, context, will_retry=will_retry, is_stealing=is_stealing)
-    if hard_budgets(node):
-        cheap = evolve(task_filter, accept=lambda task: accept(task) and not is_costly(node, task))
+    has_budgets = bool(hard_budgets(node))
+
+    def is_due(task: WorknodeId) -> bool:
+        if not accept(task):
+            return False
+        if not will_retry:
+            # This caller would conclude that no work is left.
+            return True
+        return not ((has_budgets and work_ahead(node, task)) or awaits_its_machine(context, task))
+
+    if has_budgets:
+        cheap = evolve(task_filter, accept=lambda task: not is_costly(node, task) and is_due(task))
         if (choice := choose(cheap))[0] is not None:
             return choice
-    return choose(task_filter)
+    return choose(evolve(task_filter, accept=is_due))
 
 
 def _best(

@@ -9,6 +9,7 @@ from capability.ops import NS_PLAN
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.usage import counted_runs
+from mesh.features.policy.budget_registers import per_task_micros
 from mesh.features.policy.gates import review_gates
 from mesh.features.policy.running_totals import unlogged
 from mesh.features.policy.spending import UNITS, WARNING_SHARE, Spending, is_hard, spending_on
@@ -28,7 +29,7 @@ COSTLY_SHARE: Final = 0.25
 #: New work waits this long for a review that no reviewer takes. A guess.
 _REVIEWER_MS: Final = 600_000
 USED_WHOLE: Final = (
-    "has used a whole limit by itself, and waits for a person; the budget is that of"
+    "has used all that one task may, and waits for a person; the budget is that of"
 )
 _AFTER_REVIEWS: Final = "waits for reviews, since little is left of the budget of"
 _APART: Final = "waits for machines that are out of reach, which may be spending the budget of"
@@ -60,26 +61,33 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
 
 
 def whole_limits(node: Node, task: WorknodeId) -> tuple[WorknodeId, ...]:
-    """Return the hard budgets of which *task* alone has used a whole limit."""
+    """Return the hard budgets of which *task* alone has used a whole limit, or `--per-task`."""
     budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
     used = _used_by(node, task) if budgets else {}
     return tuple(
         spending.subtree
         for spending in budgets
         if any(0 < limit <= used[unit] for unit, limit in spending.budget.limits.items())
+        or 0 < per_task_micros(node.replica.store, spending.subtree) <= used["cost_micros"]
     )
 
 
 def is_costly(node: Node, task: WorknodeId) -> bool:
     """Whether a task runs only while nothing else can."""
+    return bool(costly_for(node, task))
+
+
+def costly_for(node: Node, task: WorknodeId) -> list[WorknodeId]:
+    """Return the hard budgets of which *task* has used `COSTLY_SHARE`."""
     budgets = hard_spending(node, task) if node.replica.store.task_state(task).claims else []
     used = _used_by(node, task) if budgets else {}
-    return any(
-        used[unit]
-        >= max(1, COSTLY_SHARE * (spending.shares[-1].amounts[unit] if spending.shares else limit))
-        for spending in budgets
-        for unit, limit in spending.budget.limits.items()
-    )
+    found = []
+    for spending in budgets:
+        limits = spending.budget.limits
+        own = spending.shares[-1].amounts if spending.shares else limits
+        if any(used[unit] >= max(1, COSTLY_SHARE * own[unit]) for unit in limits):
+            found.append(spending.subtree)
+    return found
 
 
 def hard_obstacle(context: Context, task: WorknodeId, budgets: list[Spending]) -> Obstacle | None:

@@ -17,6 +17,7 @@ from mesh.core.errors import MeshError
 from mesh.features.policy.running_totals import RunningTotals
 from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
+from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.ready import offers
 from mesh.operations.context import Context
 from mesh.worknode import stops
@@ -31,21 +32,16 @@ _JOBS_MAX: Final = 4_096
 
 
 @define
-class _Job:
-    task_filter: TaskFilter
-    #: Since when another task has been waiting for this job, in monotonic ms.
-    wanted_ms: int | None = None
-
-
-@define
 class Jobs:
     """What each of this node's jobs last asked for, by session, the least recent first."""
 
-    by_session: dict[str, _Job] = field(factory=dict)
+    by_session: dict[str, TaskFilter] = field(factory=dict)
+    #: Since when other work has had precedence, by task and attempt, in monotonic ms.
+    wanted_ms: dict[tuple[WorknodeId, int], int] = field(factory=dict)
 
     def note(self, session: str, task_filter: TaskFilter) -> None:
         self.by_session.pop(session, None)
-        self.by_session[session] = _Job(task_filter)
+        self.by_session[session] = task_filter
         if len(self.by_session) > _JOBS_MAX:
             del self.by_session[next(iter(self.by_session))]
 
@@ -70,10 +66,10 @@ def stop_reason(context: Context, task: WorknodeId) -> str | None:
                 else f"{name} is used up"
             )
     if whole_limits(node, task):
-        return "it has used a whole limit by itself"
+        return "it has used all that one task may"
     if _is_unmetered(context, task):
         return "its agent has reported no usage for an hour"
-    if is_costly(node, task) and _is_in_the_way(context):
+    if is_costly(node, task) and _is_in_the_way(context, task):
         return "it has used a quarter of the budget, so other tasks go first"
     return None
 
@@ -88,16 +84,23 @@ def _is_unmetered(context: Context, task: WorknodeId) -> bool:
     return node.now().wall_ms > max(reported_ms, milliseconds(claim.hlc)) + UNMETERED_MS_MAX
 
 
-def _is_in_the_way(context: Context) -> bool:
-    """Whether a task that is not costly has been waiting, and the caller's job would take it."""
-    node, job = context.node, context.services.get(Jobs).by_session.get(context.session)
-    if job is None:
+def _is_in_the_way(context: Context, task: WorknodeId) -> bool:
+    """Whether cheaper work has been under way for a moment, or waiting for the caller's job."""
+    jobs = context.services.get(Jobs)
+    claim = task, context.node.replica.store.task_state(task).highest_attempt
+    rival, now_ms = work_ahead(context.node, task), context.node.now().mono_ms
+    if rival is None and context.session in jobs.by_session:
+        rival = _ready_rival(context, jobs.by_session[context.session])
+    if rival is None:
+        jobs.wanted_ms.pop(claim, None)
         return False
-    accept, records, now_ms = (
-        job.task_filter.accept,
-        node.replica.store.worknodes,
-        node.now().mono_ms,
-    )
+    if len(jobs.wanted_ms) > _JOBS_MAX:
+        del jobs.wanted_ms[next(iter(jobs.wanted_ms))]
+    return now_ms >= jobs.wanted_ms.setdefault(claim, now_ms) + MAKE_WAY_MS
+
+
+def _ready_rival(context: Context, task_filter: TaskFilter) -> WorknodeId | None:
+    node, accept, records = context.node, task_filter.accept, context.node.replica.store.worknodes
 
     def is_rival(task: WorknodeId) -> bool:
         # The claim of an exclusive task may fail each time, for lack of a quorum.
@@ -106,8 +109,6 @@ def _is_in_the_way(context: Context) -> bool:
         )
 
     try:
-        rival = next(offers(context, evolve(job.task_filter, accept=is_rival)).local_tasks(), None)
+        return next(offers(context, evolve(task_filter, accept=is_rival)).local_tasks(), None)
     except MeshError:  # The path of the job's subtree has changed.
-        return False
-    job.wanted_ms = None if rival is None else job.wanted_ms or now_ms
-    return job.wanted_ms is not None and now_ms >= job.wanted_ms + MAKE_WAY_MS
+        return None

@@ -35,7 +35,7 @@ _ITEM: Final = Argument(
 _BUDGET: Final = (
     "`of, period_s, limits, used, unpriced_runs, percent, state`; `limits` and `used` have "
     "`runs, tokens, cost_usd`, and `state` is `ok`, `warning` or `exhausted`; a hard budget also "
-    "has `hard, estimated_cost_usd, out_of_reach`"
+    "has `hard, estimated_cost_usd, out_of_reach, per_task_usd, resumes_at`"
 )
 
 GATES: Final = Family(
@@ -368,6 +368,10 @@ _SET: Final = Operation(
             ),
         ),
         Argument("hard", "flag", default=False, help="Also stop running work at the limit."),
+        _cost(
+            "Stop a task that has cost this many US dollars, until a person resumes it. It needs "
+            "a hard budget; 0 removes this limit."
+        )._replace(name="per_task"),
     ),
     effect="write",
     help=("Limit the money, model tokens or attempts that a subtree's tasks may use."),

@@ -299,6 +299,7 @@ def test_a_person_is_asked_once_whether_to_work_unattended(running, shop):
     asked = at_terminal(running, shop, ["y", "", "nan", "$7.50", "y"], *CUSTOM)
     assert asked.returncode == 0, asked
     assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": None, "cost_usd": 7.5})
+    assert running.ok("budget", "show")[0]["per_task_usd"] == 1.5
     assert not running.run("create", "Goal", "--breakdown", cwd=shop).stderr
     again = json.loads(at_terminal(running, shop, [], "--json").stdout)["data"]
     assert (again["changed"], again["unattended"]) == (False, True)
@@ -313,6 +314,7 @@ def test_a_script_keeps_approvals_until_it_asks_and_then_keeps_the_limits(runnin
     assert budget_of(running) == (True, 604_800, {"runs": 200, "tokens": 9, "cost_usd": 5})
     assert set_up(running, shop, "--unattended", "--budget", "8")[1]["changed"]
     assert budget_of(running) == (True, 86_400, {"runs": 200, "tokens": 9, "cost_usd": 8})
+    assert running.ok("budget", "show")[0]["per_task_usd"] is None
 
 
 @pytest.mark.parametrize(

@@ -113,10 +113,12 @@ async def test_it_stays_hard_with_the_limits_that_are_not_named_until_it_is_remo
 
 
 async def test_totals_reach_peers_outside_the_log_and_are_logged_once_a_minute(
-    mesh, autojump_clock
+    mesh, autojump_clock, monkeypatch
 ):
     async with mesh("ab", tasks=2, tokens=1_000) as it:
         one, other = await running(it.a, it.b)
+        # Otherwise the first task would yield to the second.
+        monkeypatch.setattr(run_stops, "work_ahead", lambda *_: None)
         await trio.sleep(40)  # Until the nodes have announced their workers.
         before = it.a.calls.node.replica.table.last
         for step in range(1, 27):

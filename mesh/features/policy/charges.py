@@ -1,0 +1,95 @@
+"""What the single runs of a period tell: the costliest tasks, and when a budget has room again."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache, partial
+from typing import Final, NamedTuple
+
+from capability.ids import WorknodeId
+from crdt.codec import INT_MAX
+from mesh.features.agents.usage import MICROS_PER_USD
+from mesh.features.index.service import index_of
+from mesh.features.policy.running_totals import unlogged
+from mesh.features.policy.spending import UNITS, Spending
+from mesh.node.node import Node
+from mesh.operations.token_scope import is_within
+from mesh.storage.index_file import IndexReset
+from mesh.worknode.names import WorknodeRef, reference
+
+COSTLIEST_MAX: Final = 3
+_RUNS: Final = """
+    SELECT coalesce(scope, parent), id, at_ms, tokens, cost + coalesce(estimated, 0)
+    FROM spent CROSS JOIN item ON item.key = spent.item
+    WHERE at_ms > ? AND at_ms <= ? AND cost + coalesce(estimated, 0) >= ? ORDER BY at_ms
+"""
+
+
+class TaskCost(WorknodeRef):
+    """What a task's own runs have cost in a period, including estimates."""
+
+    runs: int
+    estimated_cost_usd: float
+
+
+class _Charge(NamedTuple):
+    task: WorknodeId
+    at_ms: int
+    tokens: int
+    cost_micros: int
+
+
+def _charges(
+    node: Node, root: WorknodeId, after_ms: int, until_ms: int, *, micros_min: int = 0
+) -> Iterator[_Charge]:
+    """Yield the indexed runs at and below *root*, the oldest first."""
+    is_inside = cache(partial(_is_inside, node, root))
+    for scope, *columns in index_of(node).rows(_RUNS, after_ms, until_ms, micros_min):
+        charge = _Charge(*columns)
+        if charge.task == root or is_inside(scope):
+            yield charge
+
+
+def _is_inside(node: Node, root: WorknodeId, scope: WorknodeId | None) -> bool:
+    return scope is not None and is_within(node.replica.store, scope, root)
+
+
+def costliest(node: Node, root: WorknodeId, since_ms: int, until_ms: int) -> list[TaskCost]:
+    """Cost: O(paid runs of the period)."""
+    micros, runs = Counter[WorknodeId](), Counter[WorknodeId]()
+    for charge in _charges(node, root, since_ms - 1, until_ms, micros_min=1):
+        micros[charge.task] += charge.cost_micros
+        runs[charge.task] += 1
+    return [
+        {
+            **reference(node.replica, task),
+            "runs": runs[task],
+            "estimated_cost_usd": cost / MICROS_PER_USD,
+        }
+        for task, cost in micros.most_common(COSTLIEST_MAX)
+    ]
+
+
+def room_at_ms(node: Node, spending: Spending) -> int | None:
+    """
+    Return when enough runs will have left the period of an exhausted hard budget.
+
+    It is None if waiting does not help, or if the time depends on machines that are apart.
+    """
+    budget, now_ms = spending.budget, node.now().wall_ms
+    if not budget.period_s or spending.share < 1 or spending.shares or 0 in budget.limits.values():
+        return None
+    period_ms, used = 1_000 * budget.period_s, spending.used.by_unit(is_hard=True)
+    # A run dates from its last report, which these have yet to make.
+    running = {it.task for it in unlogged(node)}
+    with suppress(IndexReset):
+        for charge in _charges(node, spending.subtree, now_ms - period_ms, INT_MAX):
+            if charge.task in running:
+                continue
+            for unit, amount in zip(UNITS, (1, charge.tokens, charge.cost_micros), strict=True):
+                used[unit] -= amount
+            if all(used[unit] < limit for unit, limit in budget.limits.items()):
+                return charge.at_ms + period_ms
+    return now_ms + period_ms
