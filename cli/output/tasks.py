@@ -315,17 +315,24 @@ def reopen(data: dict[str, Any]) -> str:
             ),
             f"  to drop it instead: mesh cancel {short(data)}",
         ]
+    return "\n".join([*lines, *_built_on(data)])
+
+
+def _built_on(data: dict[str, Any]) -> list[str]:
+    lines = []
     if dependants := data.get("dependants"):
         lines.append("these tasks built on it, and may need a revert too:")
         lines += [
             f"  {short(task)}  {task['stage']:<8}  {truncate(task['title'], 56)}"
             for task in dependants
         ]
-    return "\n".join(lines)
+    return lines
 
 
 def cancel(data: dict[str, Any]) -> str:
-    return confirmation("cancelled", data)
+    reverts = [data["revert"], *data["earlier_reverts"]] if "revert" in data else []
+    lines = (f"  {short(it)}  {truncate(it['title'], 50)}  takes it back" for it in reverts)
+    return "\n".join([confirmation("cancelled", data), *lines, *_built_on(data)])
 
 
 def defer(data: dict[str, Any]) -> str:

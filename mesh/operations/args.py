@@ -169,6 +169,7 @@ class BudgetShowArgs(TypedDict):
 class CancelArgs(TypedDict):
     node: str
     reason: str | None
+    revert: bool
 
 
 class CausesArgs(TypedDict):

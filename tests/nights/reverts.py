@@ -19,7 +19,7 @@ class Reverts:
     """
     Attributes:
         conflicts: The task `builder` edits a file of `regret`, so that an agent must help.
-        is_dropped: The person cancels the task after asking for the revert.
+        is_dropped: The person cancels the task while or after asking for the revert.
         ids: By title.
         shown: What `mesh show` last said of each, if a forge's queue may need a person for it.
     """
@@ -56,13 +56,14 @@ class Reverts:
         night, host = self.night, self.random.choice(self.night.machines).host
         await self._ended(host, "builder")
         await self._ended(host, "regret")
-        asked = await host.do("reopen", node=self.ids["regret"], revert=True, reason="Wrong")
+        verb = "cancel" if self.is_dropped and night.seed % 2 else "reopen"
+        asked = await host.do(verb, node=self.ids["regret"], revert=True, reason="Wrong")
         self.ids[_REVERT] = asked["revert"]["id"]
         self._asked.set()
         night.log("person", f"reverts regret with {asked['revert']['short']}")
         if [task["title"] for task in asked["dependants"]] != ["builder"]:
             night.violate("a revert names the tasks that built on it", asked["dependants"])
-        if self.is_dropped:
+        if self.is_dropped and verb == "reopen":
             await host.do("cancel", node=self.ids["regret"])
         for title in reversed(self.ids):
             await self._ended(night.machines[0].host, title)

@@ -6,14 +6,25 @@ from typing import TypedDict
 
 from capability.ids import WorknodeId
 from mesh.features.agents.claim_views import current_delivery
-from mesh.features.landing.records import change_of, commit_in, landing_of, texts_in
+from mesh.features.landing.records import (
+    Target,
+    change_of,
+    commit_in,
+    landing_key,
+    landing_of,
+    target_of,
+    texts_in,
+)
 from mesh.features.landing.revert_records import latest_revert, reverted
+from mesh.features.policy.gates import review_gates
 from mesh.features.policy.plans import LISTED_MAX, first_violation, plans_over
+from mesh.features.tasks import review
 from mesh.features.tasks.returns import returns_of
 from mesh.features.tasks.stacking import layers_of
-from mesh.operations.args import ChangeCheckArgs
+from mesh.operations.args import ChangeCheckArgs, GateCheckArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
+from mesh.worknode.delivery import ATTESTED
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.lifecycle.deliveries import Delivery
 from mesh.worknode.resolve import resolve
@@ -39,6 +50,14 @@ class DeliveredChange(TypedDict):
     is_reviewed: bool
 
 
+class LandingGateCheck(review.GateCheck):
+    """With it, a reviewer can tell why a delivery is empty. `key` names the task's landing."""
+
+    key: str
+    target: Target | None
+    is_reverted: bool
+
+
 class PlanFindings(TypedDict):
     """The first few ways in which a change breaks its task's plans."""
 
@@ -52,7 +71,9 @@ def delivered_change(context: Context, task_id: WorknodeId, delivery: Delivery) 
     after = {other for other, stage in stages.items() if stage in {Stage.REVIEW, Stage.LANDING}}
     # Without this, it might land on a target from which its prerequisite has been taken.
     after.update(id_text(other) for other in awaited if latest_revert(node.replica, other))
-    stale = _lost_work(node.replica, task_id, delivery)
+    # A reviewer who was told of the revert has already judged whether a change is still wanted.
+    is_judged = ATTESTED in delivery.approvals and review_gates(context, task_id)
+    stale = None if is_judged else _lost_work(node.replica, task_id, delivery)
     for layer in layers_of(context, task_id):
         if layer.attempt != delivery.attempt:
             continue
@@ -89,6 +110,18 @@ def _has_landed(context: Context, task: str) -> bool:
     replica = context.node.replica
     task_id = id_bytes(task)
     return bool(task_id and replica.store.exists(task_id) and landing_of(replica, task_id))
+
+
+async def gate_check(context: Context, args: GateCheckArgs) -> LandingGateCheck:
+    found, replica = await review.gate_check(context, args), context.node.replica
+    task_id = resolve(replica, found["id"])
+    target = target_of(replica, task_id)
+    return {
+        **found,
+        "key": landing_key(task_id, target),
+        "target": target,
+        "is_reverted": reverted(replica, task_id) is not None,
+    }
 
 
 async def check(context: Context, args: ChangeCheckArgs) -> PlanFindings:

@@ -50,7 +50,7 @@ from mesh.features.tasks import shortcuts
 from mesh.features.tasks.eligibility import REPOSITORY, REVERT, is_unprepared_revert
 from mesh.features.tasks.stacking import layers_of
 from mesh.features.tree.handlers import reject_dependency_cycles
-from mesh.operations.args import LandingRevertsArgs, ReopenArgs
+from mesh.operations.args import CancelArgs, LandingRevertsArgs, ReopenArgs
 from mesh.operations.context import Context
 from mesh.replica.replica import Replica
 from mesh.worknode.delivery import LANDED
@@ -73,7 +73,7 @@ _DESCRIPTION: Final = """\
 Take the change of task {short} off `{branch}`, where it landed with commit {commit}. A lander \
 makes the revert. If it comes back for a conflict or a failed check, finish it: remove what is \
 left of that change, keep all later work, and adapt only what would break without it. Do not \
-write the change again; task {short} does that afterwards."""
+write the change again; task {short} does that afterwards, if it is still wanted."""
 
 
 class Dependant(WorknodeRef):
@@ -137,6 +137,17 @@ async def reopen(context: Context, args: ReopenArgs) -> WorknodeSummary | Reopen
             for other in dependants
         ],
     }
+
+
+async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary | Reopened:
+    if not args["revert"]:
+        return await shortcuts.cancel(context, args)
+    # The task waits for its revert, so nothing starts it between these two steps.
+    reopened = await reopen(context, args)
+    await context.node.settled()
+    summary: WorknodeSummary = reopened
+    summary.update(await shortcuts.cancel(context, args))
+    return reopened
 
 
 def _landed_together(replica: Replica, first: WorknodeId, second: WorknodeId) -> bool:

@@ -28,9 +28,7 @@ ALLOWED: Final = (NS_PLAN, "_budget_allowed")
 COSTLY_SHARE: Final = 0.25
 #: New work waits this long for a review that no reviewer takes. A guess.
 _REVIEWER_MS: Final = 600_000
-USED_WHOLE: Final = (
-    "has used all that one task may, and waits for a person; the budget is that of"
-)
+USED_WHOLE: Final = "has used all that one task may, and waits for a person; the budget is that of"
 _AFTER_REVIEWS: Final = "waits for reviews, since little is left of the budget of"
 _APART: Final = "waits for machines that are out of reach, which may be spending the budget of"
 

@@ -127,7 +127,8 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
     short = short_id(replica, item)
     if backlog.stage(item, context.node.now().wall_ms) is Stage.DONE:
         raise Precondition(
-            f"{short} is already completed", hint=f"reopen it first: mesh reopen {short}"
+            f"{short} is already completed",
+            hint=f"reopen it first: mesh reopen {short}; or add --revert if it has landed",
         )
     await context.submit(_decision_writes(context, item, _CANCELLED, args["reason"]))
     for task in backlog.claimed():

@@ -123,7 +123,7 @@ GATES: Final = Family(
         ),
         Operation(
             "gate_check",
-            "mesh.features.tasks.review:gate_check",
+            "mesh.features.landing.delivered:gate_check",
             (
                 Argument(
                     "node",

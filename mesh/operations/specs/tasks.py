@@ -881,7 +881,20 @@ SHORTCUTS: Final = Family(
             handler="mesh.features.landing.reverts:reopen",
             answer="the item; with `revert`, also `revert` and `dependants`",
         ),
-        _write("cancel", "Cancel a task; an agent that is working on it is told to stop.", _REASON),
+        _write(
+            "cancel",
+            "Cancel a task; an agent that is working on it is told to stop.",
+            _REASON,
+            Argument(
+                "revert",
+                "flag",
+                default=False,
+                help="Also take the task's landed change back, through the merge queue.",
+            ),
+        )._replace(
+            handler="mesh.features.landing.reverts:cancel",
+            answer="the item; with `revert`, also `revert` and `dependants`",
+        ),
         _write(
             "defer",
             "Stop offering a task to agents until a later time.",

@@ -31,6 +31,7 @@ from mesh.worker.git.change import Change
 from mesh.worker.git.evidence import PATCH_OPTIONS
 from mesh.worker.git.process import is_commit_id, valid_unicode
 from mesh.worker.git.repository import Repository
+from mesh.worker.git.trailers import standing_landing
 from mesh.worker.git.transports import fetch_delivery
 from mesh.worker.git.workspace import SKIP_S, SKIP_S_MAX
 from mesh.worker.git.worktree import name_files
@@ -43,7 +44,7 @@ from mesh.worker.protocols import Abort, Assignment, Call, Client, Outcome, Repo
 from mesh.worker.shell import mask
 
 if TYPE_CHECKING:
-    from mesh.features.tasks.review import GateCheck
+    from mesh.features.landing.delivered import LandingGateCheck
 
 #: Of a longer diff, the reviewer reads the rest with git. A guess: 25,000 tokens.
 DIFF_CHARACTERS_MAX: Final = 100_000
@@ -73,6 +74,9 @@ Reject unless the task asks for this change to the check. If you approve, a pers
 _SKIPS: Final = """\
 These new lines skip a test or suppress a finding. Reject any that hides a fault of this change, \
 above all if an earlier attempt failed the check."""
+_EMPTY_AFTER_REVERT: Final = """\
+No file changes, although this task's earlier change was reverted, so the target lacks it. Approve \
+only if the reason for the revert shows that no change is wanted any more."""
 _REMINDER: Final = """\
 Your last message had no clear verdict. Reply with one paragraph that quotes nothing and uses only \
 one of the two words. Start it with `APPROVE: yes.` and a summary, or with `REJECT:` and your \
@@ -151,6 +155,10 @@ class ReviewWorkspace:
         if findings or not reviews:
             # A review of work that must change anyway would be paid for nothing.
             raise Abort(_judged(check, findings, "\n".join(findings) or "All gates pass."))
+        if repository and (landed := _landing_in(repository, info)):
+            text = f"Not read: the task is on the target already, as commit {landed[:12]}."
+            passing = _judged({**check, "reviewed": list(reviews)}, [], text)
+            raise Abort(evolve(passing, remark=text))
         task, brief = client.call("show", {"node": info["id"]}), brief_of(assignment, info["id"])
         # The work log has the author's summary, unless the node is too old for one.
         summary = None if "work_log" in brief else brief.get("delivered")
@@ -189,12 +197,23 @@ class ReviewWorkspace:
                 return self.early_check.old_tests(client, change)
         return Findings()
 
-    def _measure(self, info: GateCheck) -> list[str]:
+    def _measure(self, info: LandingGateCheck) -> list[str]:
         gates = [gate for gate in info["gates"] if is_measured(gate) or "run" in gate]
         if not gates:
             return []
         files, bases = info["files"], info["bases"]
         return run_gates(self.folder, info["commit"], gates, files, bases, stopping=self.stopping)
+
+
+def _landing_in(repository: Repository, info: LandingGateCheck) -> str | None:
+    """Return the task's landing, if it has delivered nothing but a commit of the target with it."""
+    commit, target = info["commit"], info.get("target")
+    if commit is None or target is None or info["bases"] != [commit]:
+        return None
+    tip = repository.resolve(f"refs/remotes/{target['via']}/{target['branch']}")
+    if tip is None or not repository.contains(tip, commit):
+        return None
+    return standing_landing(repository, tip, info["key"])
 
 
 def _on_old_tests(found: Finding | None) -> list[str]:
@@ -255,7 +274,7 @@ def _obtain(repository: Repository | None, assignment: Assignment, task: str, co
     raise Unavailable(f"commit {commit[:12]} is not here: {cause}", hint="run `git fetch`")
 
 
-def _change(change: Change | None, info: GateCheck, summary: str | None) -> list[str]:
+def _change(change: Change | None, info: LandingGateCheck, summary: str | None) -> list[str]:
     """Return the author's summary and the diff. The attached patch is the author's word only."""
     lines, commit = [item("Its author's summary", summary), ""] if summary else [], info["commit"]
     if commit is None:
@@ -264,6 +283,8 @@ def _change(change: Change | None, info: GateCheck, summary: str | None) -> list
         files = ", ".join(info["files"]) or "unknown"
         return [*lines, f"Its base is unknown. Read `git log -p` for these files: {files}"]
     patch = valid_unicode(change.repository.git(*PATCH_OPTIONS, change.base, commit))
+    if not patch and info.get("is_reverted"):
+        return [*lines, _EMPTY_AFTER_REVERT]
     if len(patch) > DIFF_CHARACTERS_MAX:
         lines += [f"This diff is cut off. Read all of it: `git diff {change.base} {commit}`", ""]
     return [*lines, fenced(patch[:DIFF_CHARACTERS_MAX], "diff") if patch else "No file changes."]

@@ -80,6 +80,17 @@ def find_landing(repository: Repository, tip: str, key: str) -> tuple[str, str] 
     return None
 
 
+def standing_landing(repository: Repository, tip: str, key: str) -> str | None:
+    """Return the commit that landed *key* on *tip*, unless it is in doubt or was reverted."""
+    if (found := find_landing(repository, tip, key)) is None:
+        return None
+    commit, _ = found
+    # An agent can put any trailer into its own commits, but those are behind a second parent.
+    line = repository.git("rev-list", "--first-parent", tip, "--not", f"{commit}^@", "--").split()
+    reverts = repository.git("rev-list", f"--grep=reverts commit {commit[:7]}", f"{commit}..{tip}")
+    return commit if commit in line and not reverts else None
+
+
 def landed_task(repository: Repository, commit: str) -> str | None:
     """Return the id of the task that *commit* landed."""
     keys = _values(repository.text_of(commit), _TASK)

@@ -25,7 +25,7 @@ from mesh.worker.git.repository import Repository, SigningFailed
 from mesh.worker.git.start import Start, plan_start
 from mesh.worker.git.task_branch import TaskBranch
 from mesh.worker.git.worktree import Worktree, name_files
-from mesh.worker.protocols import Abort, Assignment, Client, Outcome, Report
+from mesh.worker.protocols import Abort, Assignment, Call, Client, Outcome, Report
 from mesh.worker.shell import Shell, command_of, mask
 
 if TYPE_CHECKING:
@@ -134,8 +134,8 @@ class GitWorkspace:
             )
         start = plan_start(worktree, self.remote, assignment, starting_point)
         self.on_fetched(client)
-        branch = start.branch
-        is_reused = worktree.is_usable()
+        self._end_if_landed(task["id"], starting_point)
+        branch, is_reused = start.branch, worktree.is_usable()
         if self.remote is not None:
             # An attempt that ends before its first record must not leave its branch behind.
             worked = f"{WORKED}/{task['id'][:ID_CHARACTERS]}"
@@ -181,6 +181,30 @@ class GitWorkspace:
         checkout.services = evolve(self.shell.services, may_fail=failure is not None)
         checkout.tests = self.tests
         return checkout
+
+    def _end_if_landed(self, task: str, start: StartingPoint) -> None:
+        """
+        Raise Abort with an empty delivery, if the fetched target has the task's landing.
+
+        A lander then finds that landing and checks it. Waiting for its receipt instead would never
+        end if the machine that has it is lost.
+        """
+        tip = self.remote and self.repository.resolve(target_reference(self.remote))
+        # An older node does not tell of corrections.
+        if not tip or start.get("is_corrected", True):
+            return
+        if (landed := trailers.standing_landing(self.repository, tip, start["key"])) is None:
+            return
+        text = f"Nothing was run: it has landed from another machine, as commit {landed[:12]}."
+        change = {"node": task, "repository": self.identity, "base": tip, "commit": tip}
+        report = Report(
+            Outcome.DONE,
+            text,
+            done_arguments={"commit": tip, "files": []},
+            records=(Call("change_record", change),),
+            remark=text,
+        )
+        raise Abort(report)
 
     def _start_failure(self, worktree: Worktree) -> str | None:
         """Try `start` on work that may break it, so that the agent's prompt has the output."""

@@ -127,16 +127,6 @@ def test_a_landing_whose_receipt_was_lost_gets_the_old_tests_too(shop, origin):
     assert (summary, list(flags)) == ("found on main unchecked, then passed", ["tests_unreviewed"])
 
 
-def test_an_agent_is_told_that_its_task_has_landed_across_a_partition(shop, origin):
-    member, _ = shop
-    landed, other = member.client.new("Landed"), member.client.new("Other")
-    commit = f"git commit -q --allow-empty -m Landed -m 'Mesh-Task: {landed}'"
-    sh(origin.parent / "person", f"{commit}; git push -q")
-    for task in (landed, other):
-        member.end(checkout := member.begin(task))
-        assert ("has already landed" in checkout.briefing) is (task == landed)
-
-
 def test_without_the_key_a_removed_test_is_flagged_and_nothing_more_runs(shop, worker):
     member = worker("other", branch="main", check=shop[0].lander.check)
     flags = {"tests_removed": "removes tests: tests/price"}
