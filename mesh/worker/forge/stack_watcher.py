@@ -52,10 +52,14 @@ class StackWatcher:
     is_active: bool = False
     _listed: Mapping[str, PullRequest] = field(factory=dict)
     _stages: dict[str, Stage | None] = field(factory=dict)
+    #: The heads of the stacked pull requests.
+    _heads: list[str] = field(factory=list)
     _sweeps: Backoff = field(factory=Backoff)
 
     def begin_poll(self, tasks: Sequence[ForgeTask], listed: Mapping[str, PullRequest]) -> None:
         self._listed, self._stages = listed, {task["id"]: task["stage"] for task in tasks}
+        records = filter(None, (task["pull_request"] for task in tasks))
+        self._heads = [it["head"] for it in records if it.get("is_stacked") and it["head"]]
         self.is_active |= any(is_stack_branch(self.branch_of(task)) for task in tasks)
 
     def branch_of(self, task: ForgeTask) -> str:
@@ -116,7 +120,20 @@ class StackWatcher:
         server, own = self.server, record["own"]
         if record["base"] == server.branch or not (own and pull.head):
             return False
-        return merged_as(server.repository, server.known_tip(), pull.head, own) is not None
+        return self.merged_as(server.known_tip(), pull, own) is not None
+
+    def merged_as(self, tip: str, pull: PullRequest, own: str) -> str | None:
+        """Return the commit that brought *pull* into *tip*, alone or with those stacked on it."""
+        repository = self.server.repository
+        if commit := merged_as(repository, tip, pull.head, own):
+            return commit
+        for head in self._heads:
+            is_above = repository.has(head) and repository.contains(head, pull.head)
+            # A branch that was reset to the target is below every other.
+            has_work = is_above and repository.contains(pull.head, own)
+            if has_work and (commit := merged_as(repository, tip, head, own)):
+                return commit
+        return None
 
     def _placed(
         self,

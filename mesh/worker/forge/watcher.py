@@ -35,7 +35,6 @@ from mesh.worker.forge.protocol import (
 )
 from mesh.worker.forge.stack_watcher import StackWatcher
 from mesh.worker.git.process import valid_unicode
-from mesh.worker.git.pull_branch import merged_as
 from mesh.worker.git.server import ServerRemote
 from mesh.worker.landing.left_out import report_commits
 from mesh.worker.protocols import Client, as_pairs
@@ -220,7 +219,7 @@ class Watcher:
             tip = server.fetch(client)
         if self._unmerged.get(task["id"]) == (tip, pull.head):
             return pull
-        if (commit := merged_as(server.repository, tip, pull.head, own)) is None:
+        if (commit := self.stacks.merged_as(tip, pull, own)) is None:
             self._unmerged[task["id"]] = tip, pull.head
             return pull
         # The forge's own merges reach git first, too.

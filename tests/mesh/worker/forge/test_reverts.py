@@ -80,3 +80,11 @@ def test_tasks_that_landed_in_one_pull_request_are_reopened_together(team):
         team.person.call("reopen", {"node": stack.tasks["b"], "revert": True})
     assert take_back(team, stack.worker, stack.tasks["a"]) == []
     assert [stack.stage(name) for name in "ab"] == ["ready", "waiting"]
+
+
+def test_a_stack_that_a_person_has_squashed_is_done_without_an_agent(team):
+    stack = Stack(team).restart().chain("abc")
+    top = f"origin/{stack.branch('c')}"
+    sh(team.clone("person"), f"git merge -q --squash {top}; git commit -qm All; git push -q")
+    stack.until_done("abc")
+    assert take_back(team, stack.worker, stack.tasks["a"]) == []
