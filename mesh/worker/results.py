@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from mesh.features.files.views import FileView
     from mesh.features.landing.changes import StartingPoint
     from mesh.features.landing.credits import Credits
-    from mesh.features.landing.delivered import PlanFindings
+    from mesh.features.landing.delivered import LandingGateCheck, PlanFindings
     from mesh.features.landing.diff import DiffView
     from mesh.features.landing.forge_writer import WriterView
     from mesh.features.landing.last_landing import LastLanding
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from mesh.features.tasks.attempt_end import Finished
     from mesh.features.tasks.metering import Allowance
     from mesh.features.tasks.ready import BacklogCounts
-    from mesh.features.tasks.review import GateCheck
     from mesh.features.tasks.steering import Instructions
     from mesh.features.tasks.worker_queue import WorkerClaim, WorkerStatus
     from mesh.worknode.names import WorknodeRef
@@ -128,7 +127,7 @@ class Caller(Protocol):
     @overload
     def __call__(
         self, op: Literal["gate_check"], args: Args, /, *, timeout_s: float = ...
-    ) -> GateCheck: ...
+    ) -> LandingGateCheck: ...
     @overload
     def __call__(
         self, op: Literal["breakdown_check"], args: Args, /, *, timeout_s: float = ...
