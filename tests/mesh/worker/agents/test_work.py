@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 import sys
 from pathlib import Path
 from string import Template
@@ -17,6 +18,7 @@ from tests.mesh.features.members import mesh_of
 
 STAND_IN = """#!/bin/sh
 cat > "prompt-$MESH_TASK_ATTEMPT"
+printf %s "$CLAUDE_CODE_DISABLE_BACKGROUND_TASKS" > foreground
 echo '{"type": "system", "session_id": "s'"$MESH_TASK_ATTEMPT"'"}'
 cat "output-$MESH_TASK_ATTEMPT" || sleep 60
 """
@@ -61,6 +63,20 @@ def test_a_question_a_failure_and_a_result_each_reach_what_follows(running: Mach
     assert (shown["result"]["text"], shown["usage"]["cost_usd"]) == ("added", 0.75)
     text = running.run("show", task).stdout
     assert "no libfoo" in text and "claude session s3" in text and "$0.75" in text
+
+
+@pytest.mark.integration
+def test_a_free_model_costs_nothing_and_subagents_run_in_the_foreground(
+    running: Machine, folder: Path
+):
+    task = running.ok("create", "Add login")["id"]
+    for words in ("init -q", "config mesh.freeModel local:8b"):
+        subprocess.run(["git", *words.split()], cwd=folder, check=True)
+    script(folder, "DONE: added", usage={"input_tokens": 900})
+    assert work(running, folder, "--agent", "claude", "--model", "local:8b").returncode == 0
+    usage = running.ok("show", task)["usage"]
+    assert (usage["cost_usd"], usage["tokens"]) == (0, 900)
+    assert (folder / "foreground").read_text() == "1"
 
 
 @pytest.mark.integration
