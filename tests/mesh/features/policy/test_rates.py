@@ -65,6 +65,18 @@ async def test_a_rate_holds_over_all_machines_and_keeps_their_workers_running(
     assert starts_s[-1] - starts_s[0] < 30
 
 
+async def test_a_waiting_worker_wakes_as_soon_as_the_rate_has_room(mesh, autojump_clock):
+    async with mesh(tasks=2) as it:
+        await set_rate(it, "1/2s")
+        began_s = trio.current_time()
+        await it.a.do("done", node="/Shop/t0")
+        await trio.sleep(0.6)
+        arguments = {"session": Job(it.a).session, "seconds": 60, "until_empty": True}
+        request = {"op": "worker_claim", "arguments": arguments, "tell": True}
+        assert (await it.a.respond(request, None))["data"]["task"]["title"] == "t1"
+        assert trio.current_time() - began_s == pytest.approx(2, abs=0.1)
+
+
 async def test_simultaneous_claims_of_one_node_keep_a_limit_on_runs(mesh, autojump_clock):
     async with mesh(tasks=9, runs=4) as it:
         assert await claim_together(it.a, 9) == 4
