@@ -110,6 +110,8 @@ def withdrawals_stand(it):
         # A later move wins, and the task is then in the report again.
         if steps and it.machine.replica.store.parent(id_bytes(steps[0].about)) == TRASH:
             standing += steps
+    # A decision on a project is none on a task that had already been taken out of it.
+    standing = [step for step in standing if step.was_in_project]
     if not all(step.was_done for step in standing) and "despite_cancellation" not in it.flags():
         yield "work that was withdrawn unfinished is not flagged"
     if standing:

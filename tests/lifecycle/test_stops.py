@@ -47,6 +47,7 @@ async def after(start, schedule="", names="ab"):
         ("cancelled-project", "a:cancel-project b:pause-project b:resume-project"),
         ("cancelled-project", "b:land a:cancel-project ab:meet a:pause-project a:resume-project"),
         ("archives", "b:land a:archive a:archive-project"),
+        ("archives", "b:land a:archive a:cancel-project a:unarchive"),
         # StackStorm 4369: two resumes. Sim 3081, Elsa 7424: a resume right after the pause.
         ("paused", "a:resume b:resume"),
         ("pauses", "a:pause a:resume a:land"),

@@ -91,6 +91,8 @@ class Step:
     #: Whether the task was done on its machine, and what a question or an answer said.
     was_done: bool = False
     text: str = ""
+    #: False if the task itself was archived on its machine.
+    was_in_project: bool = True
 
     def saw(self, other):
         return other in self.knew
@@ -202,6 +204,7 @@ class World:
         for each in self.machines.values():
             each.memory.tick(STEP_MS)
         step = Step(what, frozenset(machine.knows), self.delivered(machine))
+        step.was_in_project = machine.tasks.parent(id_bytes(self.task)) == id_bytes(self.project)
         step.was_done = machine.stage(self.task) == "done"
         if what == "reopen" and machine.stage(self.task) != "done":
             step.what = "requeue"
