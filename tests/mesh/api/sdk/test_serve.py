@@ -202,7 +202,9 @@ class Unprintable(Exception):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_whatever_a_handler_raises_fails_only_its_task(m, jobs, is_async):
+def test_whatever_a_handler_raises_fails_only_its_task(m, jobs, is_async, caplog):
+    # xdist cannot send a captured log that has a lone surrogate.
+    caplog.set_level("CRITICAL", logger="mesh")
     errors = [
         MemoryError(),
         SystemExit(3),
