@@ -164,10 +164,9 @@ class Waits:
         return self._own("after_reviews", task, KINDS["after_reviews"][0], needs_person=False)
 
     def _paced(self, task: WorknodeId) -> Found | None:
-        if (obstacle := self._rates.obstacle(task)) is None:
+        if self._rates.obstacle(task) is None:
             return None
-        why = describe_obstacle(self._replica, obstacle)
-        return self._own("rate", task, why, needs_person=False)
+        return self._own("rate", task, KINDS["rate"][0], needs_person=False)
 
     def _yielding(self, task: WorknodeId) -> Found | None:
         if work_ahead(self._context.node, task) is None:
