@@ -219,7 +219,13 @@ async def why(context: Context, args: WhyArgs) -> list[Cause]:
     """Explain why a task is not ready, following the tasks that block it depth first."""
     trust = tuple(args["trust"]) or context.services.get(LocalTrust).names
     eligibility = Eligibility(context, TaskFilter(trust=trust))
-    return list(islice(_causes(eligibility, resolve(context.node.replica, args["node"])), WHY_MAX))
+    replica = context.node.replica
+    item = resolve(replica, args["node"])
+    if kind_of(replica.store, item) not in CLAIMABLE:
+        context.warn(
+            f"for the tasks below it: mesh ready --explain --under {short_id(replica, item)}"
+        )
+    return list(islice(_causes(eligibility, item), WHY_MAX))
 
 
 def _causes(eligibility: Eligibility, start: WorknodeId) -> Iterator[Cause]:
