@@ -59,6 +59,8 @@ def full(*values):
         full(f"{BUG}; {DISABLE}; echo >> tests/price", WEAKENED, FLAGS),
         full(f"{BUG}; {DISABLE}; {LOOSEN}", WEAKENED, [*FLAGS, "tests_unreviewed"]),
         full(f"{BUG}; {TIDY}; {LOOSEN}", CHANGED, ["check_changed", "tests_unreviewed"]),
+        # A pipe swallowed the runner's exit code in carbon-addons-iot-react 920.
+        full(r"printf 'test:\n\tsh scripts/test.js | cat\n' > Makefile", WEAKENED, FLAGS),
         full("echo '# more' >> scripts/test.js", CHECKED, []),
     ],
 )
