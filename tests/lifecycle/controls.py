@@ -30,6 +30,9 @@ def _item(world, machine, what):
 def _is_possible(world, machine, what):
     if (item := _item(world, machine, what)) is None:
         return False
+    if what == "limit-per_task":
+        # That limit belongs to a budget, which must exist on this machine.
+        return any(step.what in {"limit-cost", "limit-runs"} for step in machine.knows)
     own = machine.tasks.stops(id_bytes(item))
     is_archived = machine.replica.store.parent(id_bytes(item)) == TRASH
     return {
