@@ -1,4 +1,4 @@
-"""The manual's agent with its own node, as five processes that are given no address."""
+"""An agent with its own node, as five processes that are given no address."""
 
 import subprocess
 import sys
@@ -8,9 +8,22 @@ from functools import partial
 import pytest
 
 from tests.acceptance.machine import REPOSITORY, wait_until
-from tests.mesh.test_testing import AGENT
 
 pytestmark = [pytest.mark.full, pytest.mark.netns, pytest.mark.timeout(400)]
+
+#: The agent of 0.5.0's guide, which must keep working.
+AGENT = """
+import os
+import sys
+
+import mesh
+
+name = sys.argv[1]
+with mesh.join(os.environ.get("MESH_TICKET"), home=name, name=name) as m:
+    for task in m.work(under="/Jobs", until_empty=True):
+        with task:
+            task.result = task.title.upper()
+"""
 
 
 def is_connected(host, count):
