@@ -1,7 +1,7 @@
 """
 Stops: what keeps work waiting until a person acts, such as a pause or a question.
 
-**A stop stands until somebody who has seen it lifts it.** The stops of an item are the members of
+**A stop stands until a caller who has seen it lifts it.** The stops of an item are the members of
 one hidden add-wins set, from which a node can remove only what has reached it. For example, Ben
 brakes a project while Ana, who is offline, pauses and resumes it. Her resume removes only her own
 pause, so the project is still braked when their machines meet. Pausing what is already paused puts

@@ -1,8 +1,8 @@
 """
 Work that was finished although a person had archived it, or cancelled its project.
 
-Neither is a fact in a task's history. So whoever archives an item or cancels a project notes on it
-which of its tasks were not done on their node. If one of those is done later, or turns out to have
+Neither is a fact in a task's history. So archiving an item or cancelling a project notes on it
+which of its tasks were not done on that node. If one of those is done later, or turns out to have
 been done elsewhere, it is flagged like a cancelled task.
 """
 

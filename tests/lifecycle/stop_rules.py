@@ -31,7 +31,7 @@ def _fields(it, item):
 
 
 def stops_stand(it):
-    """A stop stands until somebody who has seen it lifts it, and no longer."""
+    """A stop stands until a caller who has seen it lifts it, and no longer."""
     for end in ("", "-project", "-subtask"):
         if steps := it.steps("pause" + end, "brake" + end):
             yield from _pauses(it, steps[0].about, end)

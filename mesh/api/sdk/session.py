@@ -209,7 +209,7 @@ class Session(Aliases):
         Wait until a task is done, and return its whole result.
 
         Raises:
-            TaskFailed: It has failed for good, or was cancelled.
+            TaskFailed: Its stage is `failed` or `cancelled`.
             Unavailable: It has not ended within *timeout_s*.
         """
         return await result_of(self, str(name_of(task)), timeout_s)

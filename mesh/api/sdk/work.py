@@ -64,7 +64,7 @@ class Fail(Exception):
     """
     Raise this in a task's block or handler to fail the task with *reason*.
 
-    Unlike any other exception, it fails the task for good, unless you pass *retry*.
+    Unlike any other exception, it fails the task without a retry, unless you pass *retry*.
     """
 
     def __init__(self, reason: str, *, retry: bool = False) -> None:

@@ -47,7 +47,7 @@ def added(repository: Repository, before: str, after: str) -> list[Marker]:
 
 
 def in_patch(patch: str) -> Iterator[Marker]:
-    """Yield the markers that *patch* adds. One that is only indented anew is not among them."""
+    """Yield the markers that *patch* adds. A change of indentation alone adds none."""
     for file in patch.split("\ndiff --git "):
         header, *hunks = file.split("\n@@ ")
         path = header.partition("\n+++ ")[2].strip('\t"').removeprefix("b/")

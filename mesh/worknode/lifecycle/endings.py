@@ -1,7 +1,7 @@
 """
 What ends what. A fact stands until a row of `ENDINGS` applies to it.
 
-An ending is for good: it still applies after the fact that caused it has itself ended.
+An ending is permanent: it still applies after the fact that caused it has itself ended.
 
 What the table leaves out matters as much:
 
@@ -76,11 +76,11 @@ ENDINGS: Final = (
     # without a target, the last approval comes with `Accepted`: the task is done, and flagged if
     # the rejection was a person's.
     Ending((Delivered,), by=(Rejected,), which=names_it),
-    # Whoever decides on one delivery has passed over its rivals, so none of them moves up.
+    # A verdict on one delivery also ends the duplicates that its author had seen.
     Ending((Delivered,), by=(Rejected, Planned, Judged), which=has_surely_seen_it),
     # A node takes back only the landing or the drop that it knew.
     Ending((Accepted, Dropped), by=(Undone,), which=has_seen_it),
-    # If you cancel a task offline while somebody else queues it again, it stays cancelled.
+    # If you cancel a task offline while another caller queues it again, it stays cancelled.
     Ending((Cancelled,), by=(Queued, Closed, SetAside), which=has_seen_it),
     # If you queue a subtask offline while a node drops it, it stays queued.
     Ending((Dropped,), by=(Queued, Closed, SetAside), which=was_unknown_to_it),
