@@ -5,6 +5,10 @@ Each data entry lists as its heads the latest entry of every other node that arr
 author's previous entry. Its causal past is everything reachable through heads and its own log.
 Timestamps increase along every such edge, so a search can skip anything older than its target.
 
+An entry has room for `HEADS_MAX` heads. If more nodes have written, it omits each head that entries
+of two other authors, its *witnesses*, already list. Each witness is in turn listed or has two
+witnesses, so an omitted head stays reachable even on a replica that lacks any one log.
+
 Source: Schwarz, Mattern, "Detecting causal relationships in distributed computations", 1994.
 """
 
@@ -14,11 +18,11 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-from capability.data_body import Data
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
 from mesh.replica.state.entry_store import EntryStore
+from mesh.replica.state.witnesses import WITNESSES_MIN
 
 #: Recent entries scanned one by one; without a limit, a new member would scan the whole log. An
 #: estimate.
@@ -29,20 +33,44 @@ def heads_of(entry_store: EntryStore, author: NodeKey, *, before: int) -> tuple[
     """
     Return the heads, or causal dependencies, to list in a new entry by *author*.
 
-    These are the ids of the latest valid data entries of up to `HEADS_MAX` other authors that
-    arrived since its previous one. *before* is the new entry's number in the local log.
+    *before* is the new entry's number in the local log.
 
     Cost: O(entries since the author's last one), or O(logs) if there are many.
     """
-    table, found = entry_store.table, dict[NodeKey, bytes]()
+    heads = _latest_arrivals(entry_store, author, before)
+    if len(heads) > HEADS_MAX:
+        # Newest first, so that the limit never cuts off the witness of an omitted newer head.
+        needed = (n for n in heads if not _is_implied(entry_store, n))
+        heads = list(islice(needed, HEADS_MAX))
+    return tuple(entry_store.table.ids[n] for n in heads)
+
+
+def _latest_arrivals(entry_store: EntryStore, author: NodeKey, before: int) -> list[int]:
+    """Return each other author's latest valid data entry since that of *author*, newest first."""
+    table, found = entry_store.table, dict[NodeKey, int]()
     for n in _backwards(entry_store, author, before):
         if table.lanes[n] != LANE_DATA:
             continue
-        if table.authors[n] == author or len(found) == HEADS_MAX:
+        if table.authors[n] == author:
             break
         if table.should_apply(n):
-            found.setdefault(table.authors[n], table.ids[n])
-    return tuple(found.values())
+            found.setdefault(table.authors[n], n)
+    return list(found.values())
+
+
+def _is_implied(entry_store: EntryStore, n: int) -> bool:
+    witnesses = entry_store.witnesses.of(entry_store.table.ids[n])
+    return sum(_leads_to(entry_store, witness, n) for witness in witnesses) >= WITNESSES_MIN
+
+
+def _leads_to(entry_store: EntryStore, witness: int, n: int) -> bool:
+    """Whether a search from the latest entry in the log of *witness* is sure to reach entry *n*."""
+    table = entry_store.table
+    lane = entry_store.ledger.lane(table.authors[witness], LANE_DATA)
+    is_one_chain = lane is not None and lane.fork_seq is None
+    # Admission does not check an entry's timestamp against those of its heads.
+    is_later = table.hlcs[witness] > table.hlcs[n]
+    return is_one_chain and is_later and table.should_apply(witness)
 
 
 def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterator[int]:
@@ -79,25 +107,30 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     def follows(n: int) -> bool:
         return table.authors[n] == author and table.seqs[n] >= seq
 
-    visited: dict[NodeKey, int] = {}
+    if follows(later):
+        return True
+    if not table.ids[later]:
+        return None
+    visited: set[int] = set()
     todo, is_complete = [later], True
-    while todo and not follows(todo[-1]):
+    while todo:
         n = todo.pop()
-        if not table.ids[n]:
-            return None
-        lane = entry_store.ledger.lane(table.authors[n], LANE_DATA)
-        assert lane is not None, "it is held"
-        last = table.seqs[n]
-        for at in range(last, visited.get(table.authors[n], 0), -1):
-            here = table.number[lane.at(at)]
-            if table.hlcs[here] <= hlc:
-                break
-            data: Data | None = entry_store.data_of(entry_store.read(here))
-            heads = () if data is None else data.refs[: data.nheads]
-            known = [table.number[head] for head in heads if head in table.number]
-            if any(map(follows, known)):
-                return True
-            is_complete = is_complete and len(known) == len(heads)
-            todo += known
-        visited[table.authors[n]] = max(last, visited.get(table.authors[n], 0))
-    return True if todo else False if is_complete else None
+        if n in visited or table.hlcs[n] <= hlc:
+            continue
+        visited.add(n)
+        parents = _parents(entry_store, n)
+        known = [table.number[parent] for parent in parents if parent in table.number]
+        if any(map(follows, known)):
+            return True
+        is_complete = is_complete and len(known) == len(parents)
+        todo += known
+    return False if is_complete else None
+
+
+def _parents(entry_store: EntryStore, n: int) -> tuple[bytes, ...]:
+    """Return the ids of an entry's heads, and then of its predecessor, which is searched first."""
+    entry = entry_store.read(n)
+    data = entry_store.data_of(entry)
+    heads = () if data is None else data.refs[: data.nheads]
+    # By id, not by position: in a forked log, replicas differ in the branch that they stored first.
+    return (*heads, entry.header.prev) if entry.header.seq > 1 else heads

@@ -41,6 +41,7 @@ from mesh.replica.state.fold import Fold, entry_info, touched_by
 from mesh.replica.state.open_claims import OwnClaims
 from mesh.replica.state.paged_index import PagedLane
 from mesh.replica.state.required import origins_in
+from mesh.replica.state.witnesses import Witnesses
 from mesh.worknode.statehash import StateHash
 from mesh.worknode.store import Store
 
@@ -107,6 +108,7 @@ class EntryStore:
     unverified_n: int = 0
     #: Whether that log is still arriving (`mesh.replica.bootstrap.backfill`).
     is_behind: bool = False
+    witnesses: Witnesses = field(factory=Witnesses)
 
     def __attrs_post_init__(self) -> None:
         self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
@@ -193,6 +195,8 @@ class EntryStore:
         self.moved.add((entry.header.author, entry.header.lane))
         n = self.table.append(entry.id, entry.header)
         data = self.data_of(entry)
+        if data is not None:
+            self.witnesses.add(n, entry, data.refs[: data.nheads])
         touched = touched_by(data)
         self.note_uncommitted(n, entry, touched)
         self.settle(n, entry, data, wall_ms=wall_ms)
