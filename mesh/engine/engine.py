@@ -103,14 +103,15 @@ class Engine:
         """
         replica = Replica.load(reader, signer=signer, now=now, verifier=verifier)
         membership = Membership(signer.public, reader.peers(), rng)
+        machines = Machines.of(replica, reader, membership, config)
         return cls(
             replica=replica,
             config=config,
             membership=membership,
-            broadcast=Broadcast(signer.public, replica.port, encode_message),
+            broadcast=Broadcast(signer.public, replica.port, encode_message, machines.beats.relays),
             reconcile=Reconcile(signer.public, replica.port, encode_message),
             reader=reader,
-            machines=Machines.of(replica, reader, membership, config),
+            machines=machines,
         )
 
     def start(self, now: Now) -> list[Effect]:

@@ -5,6 +5,9 @@ The eager links for one author form a tree rooted at that author, so each node r
 about once. Announcements route around breaks in the tree. Anti-entropy delivers whatever both miss
 (a full send buffer, a peer far behind), so correctness never depends on broadcast.
 
+In a large mesh, flooding each author's first entry to find its tree would cost several copies per
+node. The author's heartbeats have already found one (`BeatTrees`), so entries start on that.
+
 A peer's position is one number per lane. Lanes have no gaps, so a peer that has an entry also has,
 or will request, its predecessors. An announcement therefore means "up to here", and a graft means
 "from here on" and is answered from the log.
@@ -35,9 +38,9 @@ Differs: One tree per author instead of a shared one, which halves the hops when
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeAlias
+from typing import Protocol, TypeAlias
 
-from capability.entry import Entry
+from capability.entry import LANE_DATA, Entry
 from capability.ids import NodeKey
 from crdt.classes import frozen
 from mesh.core.effects import Effect, Send
@@ -45,11 +48,13 @@ from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.announcements import GraftRequest, MissingEntries
 from mesh.gossip.limits import (
+    ALL_PAIRS_MAX,
     DUPLICATE_PUSHES_MAX,
     ENTRIES_MAX,
     GRAFT_BYTES_MAX,
     GRAFTS_MAX,
     HAVE_DELAY_MS,
+    HAVE_INTERVAL_MS,
     HOPS_MAX,
     KNOWN_LANES_MAX,
     OPTIMIZE_HOPS_MIN,
@@ -77,14 +82,26 @@ class _Origin:
     hops: int
 
 
+class BeatTrees(Protocol):
+    """The trees along which heartbeats are relayed (`mesh.swarm.relays`)."""
+
+    def count(self) -> int:
+        """Return the number of other nodes whose heartbeats arrive here."""
+
+    def is_on_tree(self, link: int, author: NodeKey) -> bool | None:
+        """Whether the heartbeats of *author* are relayed on *link*; None if they do not arrive."""
+
+
 class Broadcast:
     """This node's Plumtree state machine."""
 
     __slots__ = (
         "_announce_ms",
         "_awaited",
+        "_beat_trees",
         "_encode",
         "_links",
+        "_next_round_ms",
         "_node",
         "_origins",
         "_replica",
@@ -92,11 +109,16 @@ class Broadcast:
     )
 
     def __init__(
-        self, node: NodeKey, replica: ReplicaPort, encode: Callable[[Message], bytes]
+        self,
+        node: NodeKey,
+        replica: ReplicaPort,
+        encode: Callable[[Message], bytes],
+        beat_trees: BeatTrees,
     ) -> None:
         self._node = node
         self._replica = replica
         self._encode = encode
+        self._beat_trees = beat_trees
         # At most LINKS_MAX, enforced by membership.
         self._links: dict[int, Link] = {}
         # At most TREES_MAX.
@@ -104,6 +126,8 @@ class Broadcast:
         self._awaited = MissingEntries()
         # When to send the queued announcements; None if there are none.
         self._announce_ms: int | None = None
+        # In a large mesh, routine announcements wait until then.
+        self._next_round_ms = 0
         self._rotation = 0
 
     # Links
@@ -196,15 +220,28 @@ class Broadcast:
         for i, (author, lane, seq) in enumerate(positions):
             if not state.lacks(author, lane, seq):
                 continue
-            # An author's own links start eager, regardless of the default for relays.
-            is_eager = state.eager.get(author, source is None or state.eager_by_default)
+            is_eager = state.eager.get(author)
+            if is_eager is None:
+                # An author's own links start eager, regardless of the default for relays.
+                is_eager = source is None or self._starts_eager(link, author)
             if is_eager and not state.blocked and link != source:
                 yield i
                 continue
             state.dropped += is_eager and state.blocked
             state.announcements.add((author, lane), seq, hops)
             if not state.blocked:
-                self._announce_soon(now)
+                # A grant or revocation decides on other entries, so it never waits for a round.
+                self._announce_soon(now, is_routine=lane == LANE_DATA)
+
+    def _starts_eager(self, link: int, author: NodeKey) -> bool:
+        """Whether to relay an author's entries on a link that has no mode for that author yet."""
+        is_on_tree = self._beat_trees.is_on_tree(link, author)
+        if self._is_mesh_large() and is_on_tree is not None:
+            return is_on_tree
+        return self._links[link].eager_by_default
+
+    def _is_mesh_large(self) -> bool:
+        return self._beat_trees.count() + 1 > ALL_PAIRS_MAX
 
     def _hops_of(self, author: NodeKey) -> int:
         """Return the hop count to put on this author's entries when sending them to peers."""
@@ -393,15 +430,19 @@ class Broadcast:
         deadlines = (self._announce_ms, self._awaited.deadline)
         return min([due for due in deadlines if due is not None], default=None)
 
-    def _announce_soon(self, now: Now) -> None:
-        if self._announce_ms is None:
-            self._announce_ms = now.mono_ms + HAVE_DELAY_MS
+    def _announce_soon(self, now: Now, *, is_routine: bool = False) -> None:
+        due_ms = now.mono_ms + HAVE_DELAY_MS
+        if is_routine and self._is_mesh_large():
+            due_ms = max(due_ms, self._next_round_ms)
+        if self._announce_ms is None or due_ms < self._announce_ms:
+            self._announce_ms = due_ms
 
     def tick(self, now: Now) -> list[Effect]:
         """Send queued announcements of new entries, and request those overdue from peers."""
         effects: list[Effect] = []
         if self._announce_ms is not None and self._announce_ms <= now.mono_ms:
             self._announce_ms = None
+            self._next_round_ms = now.mono_ms + HAVE_INTERVAL_MS
             self._rotation += 1
             effects += [
                 Send(link, self._encode(have)) for link, have in haves(self._links, self._rotation)

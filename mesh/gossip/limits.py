@@ -62,6 +62,9 @@ HAVE_LINKS_MAX: Final = 6
 #: Announcements are batched for this long, in ms; pushes are never delayed. An estimate: long
 #: enough to merge a burst, and for one side's announcement to make the other's unnecessary.
 HAVE_DELAY_MS: Final = 50
+#: In a mesh of more than `ALL_PAIRS_MAX` nodes, the least time between two rounds of announcements
+#: of data entries, in ms. It delays the repair of a tree; 1,000 saves only 1 % more bytes.
+HAVE_INTERVAL_MS: Final = 250
 #: Delay before an announced entry that has not arrived is requested, in ms. An estimate: the paper
 #: (§3.7) suggests the latency of the diameter, here five hops of 40 ms.
 GRAFT_MS: Final = 250

@@ -128,6 +128,14 @@ class Relays:
         """Whether the peer on *link* has asked not to be sent the heartbeats of *author*."""
         return author in self.pruned.get(link, ())
 
+    def count(self) -> int:
+        """Return the number of other nodes whose heartbeats arrive here."""
+        return len(self.source)
+
+    def is_on_tree(self, link: int, author: NodeKey) -> bool | None:
+        """Whether the heartbeats of *author* are relayed on *link*; None if they do not arrive."""
+        return not self.is_pruned(link, author) if author in self.source else None
+
     @property
     def due_ms(self) -> int | None:
         """When the next request to start or stop forwarding heartbeats is due, in monotonic ms."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from attrs import define, field
 
+from capability.entry import LANE_DATA
 from capability.errors import FormError
 from capability.ids import NodeKey
 from mesh.core.effects import Disconnect, Persist, Send
@@ -26,7 +27,7 @@ from mesh.core.inputs import LinkClosed, LinkOpened, OutboxDrained, OutboxFull, 
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.records import PutEntry
 from mesh.engine.wire import TAGS, Message, Unknown
-from mesh.gossip.limits import HAVE_DELAY_MS, HAVE_LINKS_MAX
+from mesh.gossip.limits import ALL_PAIRS_MAX, HAVE_DELAY_MS, HAVE_INTERVAL_MS, HAVE_LINKS_MAX
 from mesh.gossip.messages import Entries, Graft, Have, Push, Rows
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of
@@ -126,7 +127,7 @@ class Pushed(Checker):
         if any(type(item) is Tick for item in inputs):
             self._check_overdue(host, links, widely_announced, now_ms)
         if stored:
-            _add_debts(links, stored, peer_heads, widely_announced, now_ms + HAVE_DELAY_MS)
+            _add_debts(links, stored, peer_heads, widely_announced, host)
         if links.opened:
             _promote_ready_links(host, links)
 
@@ -264,15 +265,18 @@ def _add_debts(
     stored: Sequence[_Mention],
     peer_heads: _PeerHeads,
     widely_announced: set[_Lane],
-    due_ms: int,
+    host: Host,
 ) -> None:
     """Record that newly *stored* entries must be sent to each peer not yet aware of them."""
+    beats, now_ms = host.running.machines.beats, host.now.mono_ms
+    may_be_large = beats.beat_ms > 0 and len(beats.heard) >= ALL_PAIRS_MAX
     for number, link in links.ready.items():
         link_heads = peer_heads.get(number, {})
         for lane, seq in stored:
             is_notified = lane in widely_announced or seq <= link_heads.get(lane, 0)
             if lane[0] != link.peer and not is_notified:
-                link.owe(lane, seq, due_ms)
+                is_paced = may_be_large and lane[1] == LANE_DATA
+                link.owe(lane, seq, now_ms + (HAVE_INTERVAL_MS if is_paced else HAVE_DELAY_MS))
             if link.peer_heads.get(lane, seq + 1) <= seq:
                 del link.peer_heads[lane]
 

@@ -11,6 +11,7 @@ from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.messages import Graft, GraftItem, Have, HaveItem, Message, Push
+from mesh.swarm.relays import Relays
 from tests.mesh.gossip.world import FakeReplica, chain, name
 
 ME, A, B, C = (name(label) for label in ("me", "a", "b", "c"))
@@ -21,7 +22,8 @@ class Node:
 
     def __init__(self, *links: int) -> None:
         self.replica = FakeReplica()
-        self.machine = Broadcast(ME, self.replica, encode_message)
+        self.relays = Relays()
+        self.machine = Broadcast(ME, self.replica, encode_message, self.relays)
         self.now_ms = 1_000
         for link in links:
             self.machine.opened(link)

@@ -15,6 +15,7 @@ from mesh.engine.wire import Unknown, decode_message, encode_message
 from mesh.gossip.broadcast import Broadcast, TreeMessage
 from mesh.gossip.messages import Entries, Message, Push, Rows
 from mesh.gossip.reconcile import ForkFound, Reconcile, Reconciled
+from mesh.swarm.relays import Relays
 from tests.mesh.gossip.replicas import MESH, FakeReplica, FakeSigner, Lane, chain, name
 
 __all__ = ["MESH", "FakeReplica", "FakeSigner", "Lane", "World", "chain", "name"]
@@ -30,7 +31,7 @@ class Peer:
         self.key = name(label)
         self.replica = replica
         self.reconcile = Reconcile(self.key, replica, encode_message)
-        self.broadcast = Broadcast(self.key, replica, encode_message)
+        self.broadcast = Broadcast(self.key, replica, encode_message, Relays())
         self.logs: list[Log] = []
         self.held: list[tuple[bytes, int, int]] = []
 
