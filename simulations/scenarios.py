@@ -232,6 +232,15 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         bursts=(1, 1, 8),
         grants_s=(None, 60.0),
     ),
+    "wide": Scenario(
+        "random faults in a mesh too large to connect every pair",
+        nodes=22,
+        minutes=1.0,
+        faults=tuple(FAULTS),
+        overlay="sparse",
+        # Agents bring heartbeats, from which hosts learn the size of the mesh.
+        load=Load(0.05, 0.02, agents=1),
+    ),
     "calm": Scenario("no faults; measures the cost of the workload alone", strikes=_no_faults),
     "partition": Scenario(
         "four hosts with agents are split in two; answers in seconds",

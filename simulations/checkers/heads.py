@@ -1,0 +1,98 @@
+"""
+Heads: a new entry's causal past includes what its author had applied, even if one log is lost.
+
+Only the `HEADS_MAX` authors whose entries arrived last are promised, since an entry may have no
+room for more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING, ClassVar
+
+from attrs import define, field
+
+from capability.entry import LANE_DATA, Entry
+from capability.ids import NodeKey
+from capability.limits import HEADS_MAX
+from mesh.core.effects import Persist
+from mesh.core.records import PutEntry
+from simulations.checkers.checker import Checker
+
+if TYPE_CHECKING:
+    from mesh.core.effects import Effect
+    from mesh.core.inputs import Input
+    from simulations.host import Host
+
+
+@define
+class _Arrivals:
+    """The data entries that a host has stored since its own last one."""
+
+    records: list[PutEntry] = field(factory=list)
+    #: The numbers of those that were applied in the step in which they arrived.
+    applied: set[int] = field(factory=set)
+
+
+@define(eq=False)
+class Heads(Checker):
+    """Checks that an entry omits only heads that remain reachable without any one other log."""
+
+    NAME: ClassVar[str] = "heads"
+
+    _arrivals: dict[int, _Arrivals] = field(factory=dict)
+
+    def started(self, host: Host) -> None:
+        self._arrivals[host.number] = _Arrivals()
+
+    def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
+        del inputs
+        if not host.is_honest:
+            return
+        arrived = []
+        for record in _data_entries(effects):
+            if record.entry.header.author != host.signer.public:
+                self._arrivals[host.number].records.append(record)
+                arrived.append(record.n)
+                continue
+            if record.own:
+                self._check(host, record.entry)
+            self._arrivals[host.number] = _Arrivals()
+        # Only now: an entry may have become valid after a write of the same step.
+        applied = filter(host.running.replica.table.should_apply, arrived)
+        self._arrivals[host.number].applied.update(applied)
+
+    def _check(self, host: Host, entry: Entry) -> None:
+        arrivals, table = self._arrivals[host.number], host.running.replica.table
+        latest: dict[NodeKey, PutEntry] = {}
+        for record in reversed(arrivals.records):
+            latest.setdefault(record.entry.header.author, record)
+        omitted = {
+            record.entry.id
+            for record in list(latest.values())[:HEADS_MAX]
+            if record.n in arrivals.applied and table.should_apply(record.n)
+        }.difference(_heads(host, entry))
+        self.checks += 1
+        if not omitted:
+            return
+        for lost in latest:
+            past = set(_heads(host, entry))
+            for record in reversed(arrivals.records):
+                header = record.entry.header
+                if record.entry.id in past and header.author != lost:
+                    past.update(_heads(host, record.entry), [header.prev])
+            message = f"a new entry loses part of its past without the log of {lost.hex()[:8]}"
+            self.require(host, message, that=omitted <= past)
+
+
+def _data_entries(effects: Sequence[Effect]) -> Iterator[PutEntry]:
+    for effect in effects:
+        if type(effect) is Persist:
+            for record in effect.records:
+                if type(record) is PutEntry and record.entry.header.lane == LANE_DATA:
+                    yield record
+
+
+def _heads(host: Host, entry: Entry) -> tuple[bytes, ...]:
+    data = host.running.replica.entry_store.data_of(entry)
+    return () if data is None else data.refs[: data.nheads]
