@@ -21,6 +21,7 @@ from mesh.core.inputs import EVENTUAL, LOCAL
 from mesh.core.writes import ClaimTask, FinishTask, ReleaseTask, SetRegister, Write
 from mesh.worknode.store import STATUS
 from mesh.worknode.task_state import Step, TaskState
+from simulations.checkers.stale_claims import is_catching_up
 from simulations.watch import Watcher
 
 if TYPE_CHECKING:
@@ -95,7 +96,7 @@ class Agents(Watcher):
             self.world.submit(host, status_write, level=self.random.choice((EVENTUAL, LOCAL)))
         elif agent.job is not None:
             self._work(agent, *agent.job)
-        else:
+        elif not is_catching_up(host):
             self._choose(agent, tasks)
 
     # -- claiming -------------------------------------------------------------------------------

@@ -448,6 +448,12 @@ DRILLS: Final[dict[str, Drill]] = {
         evolve(_HELPING, load=evolve(_HELPING.load, tasks=(("us-east", 6),))),
         ("started once",),
     ),
+    "claims while behind": Drill(
+        "a node counts as caught up once it has its peer's rows (`mesh.gossip.catch_up`)",
+        plant("mesh.gossip.catch_up:CatchUps", "_lacks", always_return(0)),
+        evolve(_WITH_AGENTS, strikes=(_SPLIT,)),
+        ("no stale claims",),
+    ),
     "left with the lost": Drill(
         "leases never expire (`mesh.swarm.heartbeats`)",
         plant("mesh.swarm.heartbeats:Beats", "is_lease_expired", always_return(value=False)),

@@ -80,7 +80,8 @@ class Comparison:
         if roots == self._replica.roots():
             # A push closed the gap after the request. The peer does not know that these roots are
             # common, so they cannot be the base of an exchange.
-            session.equal_version, session.has_caught_up = self._replica.version, True
+            session.equal_version = self._replica.version
+            session.catch_up.complete()
             return []
         session.equal_version = None
         if session.busy:
@@ -96,7 +97,8 @@ class Comparison:
         self._common.remember(session.peer, roots, version)
         # Compare less often after two equal results; a node that changes compares promptly.
         has_changed = session.equal_version != version
-        session.equal_version, session.has_caught_up = version, True
+        session.equal_version = version
+        session.catch_up.complete()
         session.compare_later(now.mono_ms, REPAIR_INTERVAL_MS if has_changed else IDLE_COMPARE_MS)
         session.failures = 0
         session.full = False
@@ -158,6 +160,7 @@ class Comparison:
         proofs = self._process_rows(session, rows.rows, now)
         if rows.last:
             session.peer_exchange = None
+            session.mark_listed(now.mono_ms)
         return proofs, [self._send(session, part) for part in response.messages(rows, offered)]
 
     def _rows_since(self, base: bytes) -> list[FrontierRow] | None:
@@ -170,9 +173,11 @@ class Comparison:
         if session.own_exchange is None or not session.own_exchange.accept(rows):
             return []
         session.mark_progress(now.mono_ms)
+        proofs = self._process_rows(session, rows.rows, now)
         if rows.last:
             session.own_exchange = None
-        return self._process_rows(session, rows.rows, now)
+            session.mark_listed(now.mono_ms)
+        return proofs
 
     def _process_rows(
         self, session: Session, rows: Iterable[FrontierRow], now: Now
@@ -210,7 +215,9 @@ class Comparison:
         """End a round of anti-entropy and compare again, so "in sync" is reported promptly."""
         gained, initiated, served = session.gained, session.initiated, session.served
         session.busy = session.gained = session.initiated = session.served = False
-        session.has_caught_up = True
+        if session.catch_up.is_listed:
+            # What is still missing is invalid, or the peer does not deliver it.
+            session.catch_up.complete()
         if gained:
             session.failures = 0
             return self.request_roots(session, now)

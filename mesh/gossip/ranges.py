@@ -68,6 +68,9 @@ class Wants:
     def __len__(self) -> int:
         return len(self._targets)
 
+    def targets(self) -> dict[LaneKey, int]:
+        return dict(self._targets)
+
     def add(self, key: LaneKey, target: int) -> None:
         """Queue a lane for fetching up to *target*. If the queue is full, a later sync finds it."""
         if not self._targets:

@@ -38,6 +38,7 @@ from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.ports import ReplicaPort
 from mesh.gossip.bisect import ForkFound
+from mesh.gossip.catch_up import CatchUps
 from mesh.gossip.comparison import Comparison
 from mesh.gossip.messages import (
     Entries,
@@ -82,6 +83,7 @@ class Reconcile:
         "_replica",
         "_sessions",
         "_touched",
+        "catch_ups",
     )
 
     def __init__(
@@ -92,6 +94,7 @@ class Reconcile:
         self._encode = encode
         self._comparison = Comparison(replica, encode)
         self._pull = Pull(replica, encode)
+        self.catch_ups = CatchUps(replica)
         # At most LINKS_MAX, enforced by membership.
         self._sessions: dict[int, Session] = {}
         # The deadline of each link. Cached, because it is needed after every batch and most batches
@@ -118,12 +121,16 @@ class Reconcile:
         """
         parity = int(self._node > peer)
         session = Session(link, peer, parity)
+        session.catch_up = self.catch_ups.opened(link, peer, now.mono_ms)
         session.compare_later(now.mono_ms)
         self._sessions[link] = session
         self._touched[link] = None
+        is_equal = (auth_root, data_root) == self._replica.roots()
+        if is_equal:
+            session.catch_up.complete()
         if parity:
             return []
-        if (auth_root, data_root) == self._replica.roots():
+        if is_equal:
             return self._comparison.request_roots(session, now)
         return self._comparison.begin(session, now)
 
@@ -134,6 +141,7 @@ class Reconcile:
         if session is None:
             return []
         self._pull.release(session)
+        self.catch_ups.closed(link, session.catch_up, now.mono_ms)
         return self._resume_others(link, now)
 
     def blocked(self, link: int) -> None:
@@ -234,6 +242,7 @@ class Reconcile:
             return self._resume(session, now)
         if stored:
             session.gained = True
+            self.catch_ups.fetched(session.catch_up, stored, now.mono_ms)
         matched = self._pull.on_entries(session, message)
         effects: list[Effect] = []
         if not matched:
@@ -360,6 +369,7 @@ class Reconcile:
 
     def status(self) -> tuple[LinkSync, ...]:
         """Return the sync status of each accepted link, ordered by link id."""
+        self.catch_ups.refresh()
         version = self._replica.version
         return tuple(self._sessions[link].status(version) for link in sorted(self._sessions))
 

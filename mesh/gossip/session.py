@@ -7,6 +7,7 @@ from crdt.classes import define, field, frozen
 from mesh.core.limits import REPAIR_INTERVAL_MS, REPAIR_TIMEOUT_MS
 from mesh.gossip.bisect import Bisection
 from mesh.gossip.branch import BranchFetch
+from mesh.gossip.catch_up import CatchUp
 from mesh.gossip.exchange import PartSequence, RowMerge
 from mesh.gossip.limits import (
     BISECTIONS_MAX,
@@ -54,7 +55,7 @@ class LinkSync:
     busy: bool
     #: Lanes in which the peer is known to have more.
     behind: int
-    #: This node has fetched all that the peer had at some time since they connected.
+    #: This node has fetched all that the peer had when they connected.
     has_caught_up: bool = False
 
 
@@ -110,8 +111,7 @@ class Session:
     #: The next exchange sends all rows.
     full: bool = False
     equal_version: int | None = None
-    #: As in `LinkSync`.
-    has_caught_up: bool = False
+    catch_up: CatchUp = field(factory=CatchUp)
     compared_ms: int | None = None
     _number: int = 0
 
@@ -187,6 +187,12 @@ class Session:
         stagger_ms = SETTLE_MS // 2 if self.parity else 0
         self.settle_ms = max(now_ms + SETTLE_MS + stagger_ms, self.exchange_ms)
 
+    def mark_listed(self, now_ms: int) -> None:
+        """Note the end of a list of the peer's rows. The first shows what this node has missed."""
+        # During a backoff, rows add no wants.
+        if not self.catch_up.is_listed and now_ms >= self.backoff_until_ms:
+            self.catch_up.targets, self.catch_up.is_listed = self.wants.targets(), True
+
     def mark_progress(self, now_ms: int) -> None:
         """Mark this round of anti-entropy as active, and restart its timeout."""
         self.busy = True
@@ -210,6 +216,7 @@ class Session:
             self.branch
         ) = None
         self.wants.clear()
+        self.catch_up.is_listed = self.catch_up.is_complete
         self.split.clear()
         self.branches.clear()
         self.busy = self.initiated = self.gained = self.served = False
@@ -247,5 +254,5 @@ class Session:
             self.compared_ms,
             self.busy,
             len(self.wants),
-            self.has_caught_up,
+            self.catch_up.is_complete,
         )

@@ -20,6 +20,7 @@ from simulations.checkers.events import Events
 from simulations.checkers.logs import CausalOrder, NoFork, Timestamps
 from simulations.checkers.push import Pushed
 from simulations.checkers.read_your_writes import ReadYourWrites
+from simulations.checkers.stale_claims import NoStaleClaims
 from simulations.checkers.synced import InSync
 from simulations.checkers.task_state import CLASSES as OF_TASKS
 from simulations.checkers.tree import Tree
@@ -44,6 +45,7 @@ _CLASSES: Final = (
     Events,
     Bounds,
     *OF_TASKS,
+    NoStaleClaims,
 )
 CHECKERS: Final[dict[str, Callable[[World], Checker]]] = {cls.NAME: cls for cls in _CLASSES}
 
