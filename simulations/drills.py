@@ -258,6 +258,12 @@ DRILLS: Final[dict[str, Drill]] = {
         _CALM,
         ("push",),
     ),
+    "one witness": Drill(
+        "an entry omits heads that only one other log names (`mesh.replica.state.causality`)",
+        plant("mesh.replica.state.causality", "WITNESSES_MIN", lambda _original: 1),
+        evolve(_CALM, nodes=20, overlay="tree", load=Load(0.3, 0, intruders=0)),
+        ("heads",),
+    ),
     "deaf to grafts": Drill(
         "requests for announced entries are ignored (`mesh.gossip.broadcast`)",
         plant("mesh.gossip.broadcast:Broadcast", "_on_graft", always_return([])),

@@ -17,6 +17,7 @@ from simulations.checkers.bounds import Bounds
 from simulations.checkers.checker import Checker
 from simulations.checkers.durability import Durability
 from simulations.checkers.events import Events
+from simulations.checkers.heads import Heads
 from simulations.checkers.logs import CausalOrder, NoFork, Timestamps
 from simulations.checkers.push import Pushed
 from simulations.checkers.read_your_writes import ReadYourWrites
@@ -35,6 +36,7 @@ _CLASSES: Final = (
     ExactlyOnce,
     Authority,
     CausalOrder,
+    Heads,
     NoFork,
     Timestamps,
     Durability,
