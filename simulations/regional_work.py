@@ -22,6 +22,7 @@ from crdt.cells import dot_entry
 from mesh.core.inputs import SOFT, Confirm, Idle
 from mesh.core.writes import ClaimTask, Create, FinishTask, SetRegister
 from mesh.engine.claimants import Claimants
+from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Offers, is_holder_unresponsive
 from mesh.swarm.regions import IdleAgents
 from mesh.worknode.backlog import Backlog
@@ -88,6 +89,7 @@ class WorkSharingLoad(Watcher):
     _idle: dict[int, dict[str, RegionalAgent]] = field(factory=dict)
     _backlogs: dict[int, Backlog] = field(factory=dict)
     _claimants: dict[int, Claimants] = field(factory=dict)
+    _head_starts: dict[int, HeadStarts] = field(factory=dict)
     _waiting: dict[int, IdleAgents] = field(factory=dict)
     _requests: dict[tuple[int, int], RegionalAgent] = field(factory=dict)
     _finished: set[WorknodeId] = field(factory=set)
@@ -144,6 +146,7 @@ class WorkSharingLoad(Watcher):
         if found is None or found.store is not store:
             found = self._backlogs[host.number] = Backlog(store)
             self._claimants[host.number] = Claimants()
+            self._head_starts[host.number] = HeadStarts()
         return found
 
     # -- waiting --------------------------------------------------------------------------------
@@ -178,7 +181,10 @@ class WorkSharingLoad(Watcher):
         task, pause_s = self._offers(host).best(
             waited_ms=waiting.waited_ms(agent.session, now.mono_ms), waits=True
         )
-        if task is None:
+        if task is None and pause_s:
+            waiting.found_none(agent.session, now.mono_ms)
+            self._go_idle(agent, pause_s)
+        elif task is None:
             waiting.found_none(agent.session, now.mono_ms)
             if self.delegation is not None:
                 self.delegation.checker.idle(host, backlog)
@@ -198,6 +204,7 @@ class WorkSharingLoad(Watcher):
         far = {name: WAN_MS.get(frozenset((host.region, name)), 0.0) for name in self.tasks}
         shares = partial(self._claimants[host.number].shares, host.running.replica, beats, host.now)
         offers = Offers(beats, backlog, host.now, far=far, shares=shares)
+        offers.head_starts = self._head_starts[host.number]
         if self.stays_home:
             offers.wanted = lambda task: not offers.is_elsewhere(task)
         elif self.delegation is not None:

@@ -54,7 +54,10 @@ class Claimants:
         for member in self._members:
             silent_s, beat = beats.last_heard_s(member, now), beats.last_beat(member)
             away_ms = AWAY_BEATS * max(beats.beat_ms, beat.beat_ms if beat else 0)
-            if silent_s is not None and 1_000 * silent_s <= away_ms:
+            if beats.is_cut_off(member, now) and has_share(member):
+                # Both sides would run the same tasks until its heartbeats are missed.
+                absent.append(member)
+            elif silent_s is not None and 1_000 * silent_s <= away_ms:
                 near.append(member)
             elif (silent_s is not None and silent_s < _JUST_LOST_S) or has_share(member):
                 absent.append(member)

@@ -12,12 +12,15 @@ peers can read, and fall ever further out of step with them. A peer that is cut 
 within seconds, which ends the wait.
 
 Confirmation is still advisory. After a timeout the work starts anyway, and the peer is not awaited
-again until it has answered. Nodes that cannot be asked are given a fixed time to hear of the claim.
+again until it has answered.
+
+Some nodes cannot be asked, because they are connected only through others or run an old version.
+The claimant waits for as long as their entries and heartbeats have lately taken to arrive.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Final
 
 from capability.entry import LANE_DATA
@@ -28,7 +31,7 @@ from mesh.core.effects import Effect, Reply, Send
 from mesh.core.inputs import Confirm, Now
 from mesh.core.ports import Peer, ReplicaPort
 from mesh.swarm.heartbeats import Beats
-from mesh.swarm.selection import propagation_s
+from mesh.swarm.selection import propagation_s, propagation_s_max
 
 #: Hello feature bit: the node answers `Written`.
 FEATURE_CONFIRM: Final = 16
@@ -36,6 +39,9 @@ FEATURE_CONFIRM: Final = 16
 CONFIRM_MS_MAX: Final = 2_000
 #: The longest wait for a rival: half of the time after which a caller gives up on its node.
 RIVAL_MS_MAX: Final = 15_000
+#: After this time without a claim, the next does not rely on measured delays. The longest wait for
+#: unconnected nodes is 5 % of it.
+QUIET_MS: Final = 10_000
 
 
 @frozen
@@ -108,6 +114,9 @@ class Confirmations:
     encode: Callable[[Written | Seen], bytes]
     _links: dict[int, _Link] = field(factory=dict)
     _requests: list[_Request] = field(factory=list)
+    #: When the latest request was made, and the first one after a quiet time.
+    _requested_ms: int | None = None
+    _busy_since_ms: int = 0
 
     message_types: tuple[type, ...] = (Written, Seen)
 
@@ -125,20 +134,32 @@ class Confirmations:
         """Reply once the peers have seen this node's writes so far, or after a timeout."""
         seq, beats = self._seq(self.beats.signer.public), self.beats
         others = {*beats.links.values(), *beats.alive(now)} if beats.links else set()
-        is_partial = not others <= {state.peer for state in self._links.values()}
-        earliest_ms = now.mono_ms + (round(1000 * propagation_s(beats)) if is_partial else 0)
+        unasked = others - {state.peer for state in self._links.values()}
+        if self._requested_ms is None or now.mono_ms - self._requested_ms >= QUIET_MS:
+            self._busy_since_ms = now.mono_ms
+        self._requested_ms = now.mono_ms
+        earliest_ms = self._arrival_ms(unasked, now)
         self._requests.append(_Request(item.request, seq, now.mono_ms, earliest_ms))
         effects: list[Effect] = []
         for link, state in self._links.items():
             beat = beats.last_beat(state.peer)
             # A peer that has never answered may be copying the mesh, and relays nothing yet.
-            relays_claims = is_partial and state.stored > 0
+            relays_claims = bool(unasked) and state.stored > 0
             if relays_claims or (beat is not None and beat.idle):
                 state.is_rival = True
             if state.requested < seq:
                 state.requested = seq
                 effects.append(Send(link, self.encode(Written(seq))))
         return effects + self.tick(now)
+
+    def _arrival_ms(self, unasked: Collection[NodeKey], now: Now) -> int:
+        """Return by when the competing claims of the *unasked* nodes should have arrived."""
+        if not unasked:
+            return now.mono_ms
+        measured_ms = now.mono_ms + round(1000 * propagation_s(self.beats, unasked, now))
+        # The delays of a quiet mesh say little about a burst, which may first have to repair the
+        # broadcast trees.
+        return max(measured_ms, self._busy_since_ms + round(1000 * propagation_s_max(self.beats)))
 
     def handle(self, link: int, message: Written | Seen, now: Now) -> list[Effect]:
         state = self._links.get(link)

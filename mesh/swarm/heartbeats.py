@@ -27,7 +27,7 @@ from crdt.hlc import milliseconds
 from mesh.core.effects import Effect, Send
 from mesh.core.errors import ProtocolViolation
 from mesh.core.inputs import Idle, Now
-from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, PEERS_MAX, SKEW_MS_MAX
+from mesh.core.limits import BEAT_MS, BEAT_MS_MIN, KEEPALIVE_TIMEOUT_MS, PEERS_MAX, SKEW_MS_MAX
 from mesh.core.ports import Peer
 from mesh.swarm.relays import Relay, Relays
 
@@ -72,6 +72,12 @@ class _Liveness:
     #: The encoded heartbeat.
     data: bytes = b""
     beat_heard_ms: int = 0
+    #: When its latest entry arrived.
+    entry_heard_ms: int | None = None
+    #: How far the timestamp of its latest entry or heartbeat was from this node's clock on arrival.
+    delay_ms: int = SKEW_MS_MAX
+    #: Whether its last link has closed since it was last heard.
+    is_cut_off: bool = False
 
 
 @define
@@ -153,6 +159,23 @@ class Beats:
             return self.own_beat
         return self.heard.get(author, _NEVER).beat
 
+    def delay_ms(self, author: NodeKey) -> int:
+        """Return how long a node's latest entry or heartbeat took to arrive, by the two clocks."""
+        # Timestamps are rounded down.
+        return self.heard.get(author, _NEVER).delay_ms + 1
+
+    def is_active(self, author: NodeKey, within_ms: int, now: Now) -> bool:
+        """Whether a node reports idle agents, or has written in the last *within_ms*."""
+        known = self.heard.get(author, _NEVER)
+        if known.beat is not None and known.beat.idle:
+            return True
+        return known.entry_heard_ms is not None and now.mono_ms - known.entry_heard_ms < within_ms
+
+    def is_cut_off(self, author: NodeKey, now: Now) -> bool:
+        """Whether a node has lost its link, and has been silent for as long as a link may be."""
+        known = self.heard.get(author, _NEVER)
+        return known.is_cut_off and now.mono_ms - known.heard_ms >= KEEPALIVE_TIMEOUT_MS
+
     # -- links ----------------------------------------------------------------------------------
 
     def ready(self, link: int, peer: Peer, now: Now) -> list[Effect]:
@@ -173,7 +196,9 @@ class Beats:
         ]
 
     def closed(self, link: int) -> None:
-        self.links.pop(link, None)
+        peer = self.links.pop(link, None)
+        if peer is not None and peer in self.heard and peer not in self.links.values():
+            self.heard[peer].is_cut_off = True
         self.relays.closed(link)
 
     def handle(self, link: int, message: Beat | Relay, now: Now) -> list[Effect]:
@@ -210,7 +235,7 @@ class Beats:
             raise ProtocolViolation("the peer sent a heartbeat with an invalid signature")
         known = self._mark_alive(author, now, ago_ms=-ahead_ms)
         known.beat, known.beat_heard_ms = message, now.mono_ms
-        known.data = self.encode(message)
+        known.data, known.delay_ms = self.encode(message), abs(ahead_ms)
         self.relays.on_first_arrival(link, author)
         skipped = {link, *(n for n, key in self.links.items() if key == author)}
         return self._send(known.data, author, skipped)
@@ -221,13 +246,15 @@ class Beats:
         return []
 
     def on_entries(self, entries: Sequence[Entry], now: Now) -> None:
-        """Treat newly received entries as evidence that their authors are alive."""
+        """Treat newly received entries as evidence that their authors are alive, and time them."""
         for entry in entries:
             header = entry.header
-            beat = self.heard.get(header.author, _NEVER).beat
-            is_new = beat is None or milliseconds(header.hlc) > beat.wall_ms
-            if is_new and header.lane == LANE_DATA and header.author != self.signer.public:
-                self._mark_alive(header.author, now, now.wall_ms - milliseconds(header.hlc))
+            if header.lane != LANE_DATA or header.author == self.signer.public:
+                continue
+            known, written_ms = self.heard.get(header.author, _NEVER), milliseconds(header.hlc)
+            if known.beat is None or written_ms > known.beat.wall_ms:
+                known = self._mark_alive(header.author, now, now.wall_ms - written_ms)
+            known.entry_heard_ms, known.delay_ms = now.mono_ms, abs(now.wall_ms - written_ms)
 
     def _mark_alive(self, author: NodeKey, now: Now, ago_ms: int = 0) -> _Liveness:
         # Entries from a new link may be hours old, but small differences may be clock skew.
@@ -241,6 +268,7 @@ class Beats:
                 self.relays.forget(oldest)
             known = self.heard[author] = _Liveness(alive_ms)
         known.heard_ms = max(known.heard_ms, alive_ms)
+        known.is_cut_off = False
         self.heard_this_period.add(author)
         self.isolated_ms = 0
         return known

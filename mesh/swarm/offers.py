@@ -18,14 +18,16 @@ from capability.ids import WorknodeId
 from crdt.cells import dot_entry
 from crdt.classes import define, field
 from mesh.core.inputs import Now
+from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.heartbeats import Beats
 from mesh.swarm.regions import has_waited_enough, overloaded_regions, task_to_help_with
-from mesh.swarm.selection import choose, head_start_s, missing
+from mesh.swarm.selection import candidates, missing
 from mesh.swarm.shares import Shares
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.store import Store
 
-#: A task, and how many seconds to wait for other nodes before claiming it.
+#: A task, and how many seconds to wait for other nodes before claiming it. Seconds without a task
+#: say when to look again.
 Choice = tuple[WorknodeId | None, float]
 
 
@@ -63,6 +65,9 @@ class Offers:
     besides: Sequence[set[WorknodeId]] = ()
     #: Returns the shares of the backlog, if any of their machines is out of reach.
     shares: Callable[[], Shares | None] = lambda: None
+    #: The node's record, for a caller that keeps looking during a head start. Any other caller is
+    #: given the task, and sleeps through it.
+    head_starts: HeadStarts | None = None
 
     def is_elsewhere(self, task: WorknodeId) -> bool:
         """Whether *task* belongs to a region other than this node's."""
@@ -134,12 +139,14 @@ class Offers:
             ignore_regions: Whether the caller asks only for one subtree; regions are then ignored.
         """
         is_anywhere = not self.beats.region or ignore_regions
-        task = self._choose(Offers.everywhere if is_anywhere else Offers.local_tasks)
-        if task is not None and waits and waited_ms:
+        tasks = self._candidates(Offers.everywhere if is_anywhere else Offers.local_tasks)
+        if self.head_starts is not None:
+            self.head_starts.forget_taken(self.backlog, self.now)
+        if tasks and waits and waited_ms:
             # Whatever has woken this caller has woken the idle agents of all nodes.
-            return task, head_start_s(self.beats, self.backlog, task, self.now)
-        if task is not None or is_anywhere:
-            return task, 0.0
+            return self._after_head_start(tasks)
+        if tasks or is_anywhere:
+            return next(iter(tasks), None), 0.0
         task, pause = self._from_overloaded_region(waited_ms)
         if task is not None or (waits and not has_waited_enough(self.beats, waited_ms)):
             return task, pause
@@ -158,14 +165,23 @@ class Offers:
             return task, pause
         return self._choose(lambda it: filter(it.is_elsewhere, it.everywhere())), 0.0
 
+    def _after_head_start(self, tasks: Sequence[WorknodeId]) -> Choice:
+        if self.head_starts is None:
+            return HeadStarts().soonest(self.beats, self.backlog, tasks[:1], self.now)
+        task, pause_s = self.head_starts.soonest(self.beats, self.backlog, tasks, self.now)
+        return (None if pause_s else task), pause_s
+
     def _choose(self, listing: Callable[[Offers], Iterator[WorknodeId]]) -> WorknodeId | None:
+        return next(iter(self._candidates(listing)), None)
+
+    def _candidates(self, listing: Callable[[Offers], Iterator[WorknodeId]]) -> list[WorknodeId]:
         if (shares := self.shares()) is None:
             tasks = self._equal(listing(self), _is_any)
         else:
             # Whose a task is costs less to find out than whether it is wanted.
             equal = self._equal(listing(evolve(self, wanted=_is_any)), self.wanted)
             tasks = shares.next_tasks(equal, self.wanted)
-        return choose(self.beats, self.backlog, tasks, self.now)
+        return candidates(self.beats, self.backlog, tasks, self.now)
 
     def _equal(
         self, tasks: Iterator[WorknodeId], wanted: Callable[[WorknodeId], bool]

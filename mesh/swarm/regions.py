@@ -18,7 +18,7 @@ from typing import Final
 from capability.ids import NodeKey, WorknodeId
 from crdt.classes import define, field, frozen
 from mesh.core.inputs import Now
-from mesh.swarm.heartbeats import MISSED_MIN, Beats
+from mesh.swarm.heartbeats import MISSED_MIN, Beat, Beats
 from mesh.swarm.selection import competitors
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
@@ -86,10 +86,14 @@ def _region(beats: Beats, ages: Mapping[NodeKey, float], backlog: Backlog) -> Re
         nodes += 1
         running += len(claimed)
         if beat is not None and beat.idle and author != beats.signer.public:
-            # Agents that have claimed a task since that heartbeat are no longer idle.
-            taken = sum(1 for claimed_ms in claimed.values() if claimed_ms > beat.wall_ms)
-            idle += max(0, beat.idle - taken)
+            idle += still_idle(beat, backlog)
     return Region(nodes, running, idle, heard_s)
+
+
+def still_idle(beat: Beat, backlog: Backlog) -> int:
+    """Return a heartbeat's idle agents, less those that hold a task which they claimed later."""
+    claimed = backlog.claims.sessions(beat.author)
+    return max(0, beat.idle - sum(claimed_ms > beat.wall_ms for claimed_ms in claimed.values()))
 
 
 def overloaded_regions(

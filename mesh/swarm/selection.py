@@ -3,8 +3,9 @@ Task selection: which of the offered tasks a node claims, so that nodes rarely p
 
 A node without competitors takes the tasks strictly in order. Otherwise the first few tasks of the
 best priority are divided among the nodes with idle workers by rendezvous hashing, which needs no
-messages, and each node starts with its own share. A node that has none gives the owner a head
-start. While machines are out of reach, `mesh.swarm.shares` first narrows the tasks down.
+messages, and each node starts with its own share. An idle node that has none gives the owners a
+head start (`mesh.swarm.head_starts`). While machines are out of reach, `mesh.swarm.shares` first
+narrows the tasks down.
 """
 
 from __future__ import annotations
@@ -33,34 +34,47 @@ _SHARED_MAX: Final = 256
 #: Tasks per competing node among which a connected node looks for its own; it finds one 99.97 % of
 #: the time.
 _WINDOW_PER_NODE: Final = 8
-#: Idle workers wake within this time of hearing of a new task.
-_WAKE_S: Final = 0.1
+#: Further tasks searched for a batch. An estimate: twenty jobs on each of twenty nodes, twice over.
+_BATCH_WINDOW_MAX: Final = 768
+#: A claim may take this many times the longest delay that was last measured. A guess.
+_DELAY_MARGIN: Final = 1.5
 #: A node that has claimed a task within this time is expected to claim again. A guess.
 _ACTIVE_MS: Final = 60_000
 
 
-def propagation_s(beats: Beats) -> float:
-    """
-    Return the estimated seconds that a new claim on a task needs to reach all nodes.
-
-    The claimant waits this long if it cannot ask every node for an acknowledgement, because some
-    are connected only through other nodes or run an older version.
-    """
+def propagation_s_max(beats: Beats) -> float:
+    """Return the seconds that a claim is assumed to need to reach all nodes, if not measured."""
     return PROPAGATION_S if len(beats.heard) < PAIRS_NODES_MAX else MULTI_HOP_PROPAGATION_S
 
 
-def choose(
+def propagation_s(beats: Beats, authors: Collection[NodeKey], now: Now) -> float:
+    """
+    Return the seconds within which a claim by one of *authors* should arrive here.
+
+    The measured delays include the difference between the clocks, as does the order of claims. A
+    wrong clock costs at most `propagation_s_max`.
+    """
+    # A distant node that only watches must not slow down those that work.
+    active = [key for key in authors if beats.is_active(key, _ACTIVE_MS, now)]
+    delay_ms = max(map(beats.delay_ms, active or authors), default=0)
+    return min(_DELAY_MARGIN * delay_ms / 1000, propagation_s_max(beats))
+
+
+def candidates(
     beats: Beats, backlog: Backlog, equal: Iterator[WorknodeId], now: Now
-) -> WorknodeId | None:
-    """Choose one of the *equal* tasks that other nodes are unlikely to pick; None without any."""
+) -> list[WorknodeId]:
+    """Return those of the *equal* tasks that other nodes are least likely to pick, best first."""
     best = next(equal, None)
     if best is None:
-        return None
+        return []
     rivals = competitors(beats, backlog, now)
     if not rivals:
-        return best
+        return [best]
+    nodes = len(rivals) + 1
     # The window also bounds how far a task falls behind if its node never takes it.
-    window = min(_WINDOW_PER_NODE * (len(rivals) + 1) + 2 * sum(rivals.values()), _SHARED_MAX)
+    window = min(_WINDOW_PER_NODE * nodes + 2 * sum(rivals.values()), _SHARED_MAX)
+    # Each task of a batch lies beyond the others' shares that the previous one has passed over.
+    window += min(2 * nodes * len(backlog.promised), _BATCH_WINDOW_MAX)
     return _own_share(beats.signer.public, rivals, chain((best,), islice(equal, window)))
 
 
@@ -76,32 +90,15 @@ def competitors(beats: Beats, backlog: Backlog, now: Now) -> dict[NodeKey, int]:
 
 def _own_share(
     own: NodeKey, rivals: Collection[NodeKey], tasks: Iterable[WorknodeId]
-) -> WorknodeId:
-    """Return the first task that hashes to this node, or else the one it ranks best for."""
+) -> list[WorknodeId]:
+    """Return the first task that hashes to this node, or else all, by how it ranks for them."""
     skipped = []
     for task in tasks:
         mine = weight(own, task)
         if all(mine < weight(rival, task) for rival in rivals):
-            return task
+            return [task]
         skipped.append((mine, task))
-    return min(skipped)[1]
-
-
-def head_start_s(beats: Beats, backlog: Backlog, task: WorknodeId, now: Now) -> float:
-    """
-    Return how long to leave *task* to the idle nodes that rank ahead of this one.
-
-    They may all be unable to take it, so the time grows only with the logarithm of their number.
-    """
-    region, own = backlog.region(task), weight(beats.signer.public, task)
-    idle = [
-        key
-        for key, place in beats.alive(now).items()
-        if (beat := beats.last_beat(key)) and beat.idle and (not region or place in {"", region})
-    ]
-    # Between two nodes, a lost claim costs less than the wait.
-    ahead = sum(weight(key, task) < own for key in idle) if idle[1:] else 0
-    return (_WAKE_S + propagation_s(beats)) * math.log2(1 + ahead)
+    return [task for _, task in sorted(skipped)]
 
 
 def missing(beats: Beats, backlog: Backlog, now: Now) -> set[NodeKey]:

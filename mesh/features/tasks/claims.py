@@ -72,6 +72,7 @@ from mesh.operations.args import (
 )
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices, refresh_backlog
+from mesh.swarm.head_starts import HeadStarts
 from mesh.swarm.offers import Choice
 from mesh.worknode.names import short_id
 from mesh.worknode.obstacles import Obstacle, WaitReason
@@ -123,12 +124,14 @@ async def claim_best(
     will_retry: bool = False,
     is_stealing: bool = False,
     on_selected: Callable[[WorknodeId], None] | None = None,
+    on_head_start: Callable[[float], None] | None = None,
 ) -> WorkView | None:
     """
     Claim the most urgent task available to the caller, or return None if there is none.
 
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
-    tasks meant for other regions are considered.
+    tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
+    while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
     """
     node, session = context.node, context.session
     await catch_up(node)
@@ -140,14 +143,18 @@ async def claim_best(
             ),
         )
     warn_if_unable_to_validate(context, task_filter)
+    head_starts = None if on_head_start is None else node.services.get(HeadStarts)
+    choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
-        task, pause = _select(context, task_filter, will_retry=will_retry, is_stealing=is_stealing)
+        task, pause = _select(context, task_filter, choose, will_retry=will_retry)
         if task is None:
             now_ms = node.now().mono_ms
             node.waiting.found_none(session, now_ms)
             await node.idle(node.waiting.count(now_ms))
-            if (will_retry or is_stealing) and await wait_for_grant(context, task_filter.under):
+            if pause and on_head_start is not None:
+                on_head_start(pause)
+            elif (will_retry or is_stealing) and await wait_for_grant(context, task_filter.under):
                 continue
             break
         if on_selected is not None:
@@ -192,11 +199,14 @@ async def _confirm(context: Context) -> None:
 
 
 def _select(
-    context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
+    context: Context,
+    task_filter: TaskFilter,
+    choose: Callable[[TaskFilter], Choice],
+    *,
+    will_retry: bool,
 ) -> Choice:
     """Choose the task to try to claim next, and the seconds to wait before claiming it."""
     node, accept = context.node, task_filter.accept or (lambda _: True)
-    choose = partial(_best, context, will_retry=will_retry, is_stealing=is_stealing)
     has_budgets = bool(hard_budgets(node))
 
     def is_due(task: WorknodeId) -> bool:
@@ -209,23 +219,31 @@ def _select(
 
     if has_budgets:
         cheap = evolve(task_filter, accept=lambda task: not is_costly(node, task) and is_due(task))
-        if (choice := choose(cheap))[0] is not None:
-            return choice
+        task, pause = choose(cheap)
+        if task is not None or pause:
+            return task, pause
     return choose(evolve(task_filter, accept=is_due))
 
 
 def _best(
-    context: Context, task_filter: TaskFilter, *, will_retry: bool, is_stealing: bool
+    context: Context,
+    head_starts: HeadStarts | None,
+    task_filter: TaskFilter,
+    *,
+    will_retry: bool,
+    is_stealing: bool,
 ) -> Choice:
-    node, available = context.node, offers(context, task_filter)
+    node, available = context.node, evolve(offers(context, task_filter), head_starts=head_starts)
     if is_stealing:
         return available.elsewhere()
     waited_ms = node.waiting.waited_ms(context.session, node.now().mono_ms)
     task, pause = available.best(
         waited_ms=waited_ms, waits=will_retry, ignore_regions=bool(task_filter.under)
     )
+    if task is not None or pause:
+        return task, pause
     # Stacked work may have to be redone, so it comes last.
-    return task or next(stackable(context, task_filter), None), pause
+    return next(stackable(context, task_filter), None), 0.0
 
 
 async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:

@@ -146,6 +146,10 @@ class _Waiter:
     may_ask_voters: bool = True
     #: Set for a loop of the SDK, which runs no command.
     loop: Loop | None = None
+    #: Whether it passes over the tasks that are left to other nodes, instead of sleeping on one.
+    keeps_looking: bool = False
+    #: When the first of those head starts ends.
+    _head_start_end_s: float = math.inf
     _line: trio.StrictFIFOLock | None = None
     #: Holds the turn and the event subscription while this waiter is first in line.
     _turn: ExitStack = field(factory=ExitStack)
@@ -163,6 +167,7 @@ class _Waiter:
         key = repr([*values, self.loop is None, task_filter.accept is None])
         line = self._line = self.queue.lines.setdefault(key, trio.StrictFIFOLock())
         self.queue.waiters.add(self)
+        self.keeps_looking = self.deadline_s > trio.current_time()
         try:
             while (claimed := await self.claim(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
@@ -192,6 +197,7 @@ class _Waiter:
         options = ClaimOptions(offline=self.args["offline"], branch=self.args["branch"])
         while True:
             self._selected.clear()
+            self._head_start_end_s = math.inf
             wanted = evolve(task_filter, accept=self._accept(task_filter), remembers=True)
             node.services.get(Jobs).note(self.context.session, wanted)
             try:
@@ -201,6 +207,7 @@ class _Waiter:
                     options,
                     will_retry=True,
                     on_selected=self._on_selected,
+                    on_head_start=self._on_head_start if self.keeps_looking else None,
                 )
             except (Denied, Unavailable, Unknown) as error:
                 if not self._selected or node.failure is not None:
@@ -251,6 +258,9 @@ class _Waiter:
             task not in skipped and task not in withheld and task not in running and accept(task)
         )
 
+    def _on_head_start(self, remaining_s: float) -> None:
+        self._head_start_end_s = trio.current_time() + remaining_s
+
     def _on_selected(self, task: WorknodeId) -> None:
         if not self.may_ask_voters and self.context.node.replica.store.worknodes[task].is_exclusive:
             raise _NeedsVoters
@@ -265,13 +275,14 @@ class _Waiter:
         Sleep until this idle worker should look for a task to claim again.
 
         Idle workers queue for tasks in FIFO order. One wakes when it reaches the front, and from
-        then on at each change event. The polling interval and the request's deadline also end the
-        sleep.
+        then on at each change event. The polling interval, the end of another node's head start
+        and the request's deadline also end the sleep.
         """
         period_s = _FOLLOWER_POLL_S
         if self._events is not None:
             period_s = min(_POLL_S, Starts.of(self.context.node).next_room_s())
-        self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + period_s))
+        poll_s = min(trio.current_time() + period_s, self._head_start_end_s)
+        self._sleep = trio.move_on_at(min(self.deadline_s, poll_s))
         with self._sleep:
             if self._events is None:
                 await line.acquire()
@@ -386,7 +397,9 @@ async def claim_several(
 
     async def claim_another() -> None:
         nonlocal is_dry
-        waiter = _Waiter(context, args, queue, 0, may_ask_voters=False, loop=loop)
+        waiter = _Waiter(
+            context, args, queue, 0, may_ask_voters=False, loop=loop, keeps_looking=True
+        )
         # The caller's next request meets an error again.
         with suppress(MeshError, _NeedsVoters):
             claimed = None if is_dry else await waiter.claim(waiter.task_filter())

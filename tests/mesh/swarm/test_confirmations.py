@@ -19,6 +19,7 @@ from mesh.engine import hello
 from mesh.swarm.confirmations import (
     CONFIRM_MS_MAX,
     FEATURE_CONFIRM,
+    QUIET_MS,
     RIVAL_MS_MAX,
     Confirmations,
     Seen,
@@ -42,10 +43,10 @@ class Scene(Watcher):
     tasks: list[WorknodeId] = field(factory=list)
 
     @classmethod
-    def of(cls, hosts: int, *, latency_ms: int, tasks: int = 2) -> Scene:
+    def of(cls, hosts: int, *, latency_ms: int, tasks: int = 2, edges=None) -> Scene:
         world = World(1, latency=lambda *_: 1000 * latency_ms, beat_ms=BEAT_MS)
         scene = cls(world)
-        founder = world.spawn(hosts)[0]
+        founder = world.spawn(hosts, edges=edges)[0]
         root = founder.running.replica.store.root
         for key in (b"%d" % number for number in range(tasks)):
             world.submit(founder, Create(root, "task", shared_key=key))
@@ -177,3 +178,33 @@ def test_a_rival_that_never_answers_is_awaited_once() -> None:
     assert machine.deadline == RIVAL_MS_MAX
     assert machine.tick(late := Now(RIVAL_MS_MAX, 0)) == [Reply(7)]
     assert machine.confirm(Confirm(8), late) == [Reply(8)]
+
+
+def busy_chain(latency_ms: int, skew_ms: int = 0) -> Scene:
+    """Return a line of four hosts, whose ends have just claimed a task each."""
+    scene = Scene.of(4, latency_ms=latency_ms, tasks=3, edges=[(0, 1), (1, 2), (2, 3)])
+    first, *_, last = scene.world.hosts
+    last.clock.step(skew_ms, scene.world.now_us)
+    scene.claim(last, scene.tasks[0])
+    assert scene.confirmation_s(first, scene.tasks[1]) >= PROPAGATION_S - 0.001
+    return scene
+
+
+@pytest.mark.parametrize("latency_ms", [2, 15])
+def test_unconnected_nodes_are_awaited_for_their_measured_delay(latency_ms: int) -> None:
+    scene = busy_chain(latency_ms)
+    first, *_, last = scene.world.hosts
+    began_s, task = scene.world.now_s, scene.tasks[2]
+    requests = [scene.claim(host, task) for host in (first, last)]
+    scene.run(1)
+    assert len({scene.holders[request][task] for request in requests}) == 1
+    for request in requests:
+        assert 3 * latency_ms < 1000 * (scene.replies[request] - began_s) < 5 * latency_ms + 15
+
+
+@pytest.mark.parametrize(("skew_ms", "quiet_ms"), [(5_000, 0), (-5_000, 0), (0, QUIET_MS)])
+def test_a_wrong_clock_or_a_quiet_time_costs_the_fixed_wait(skew_ms: int, quiet_ms: int) -> None:
+    scene = busy_chain(2, skew_ms)
+    scene.run(quiet_ms / 1000)
+    waited_s = scene.confirmation_s(scene.world.hosts[0], scene.tasks[2])
+    assert waited_s == pytest.approx(PROPAGATION_S, abs=0.015)

@@ -47,3 +47,12 @@ def test_idle_nodes_leave_one_task_to_its_owner_and_a_busy_one_never_waits() -> 
     first, second, *_, last = sorted(it.best(waited_ms=1, waits=True)[1] for it in offers)
     assert first == 0 < second < last < 1
     assert {it.best(waited_ms=0, waits=True) for it in offers} == {(scene.tasks[0], 0)}
+
+
+def test_large_batches_stay_within_their_shares() -> None:
+    """A Python loop counts as one idle agent, however many jobs it has."""
+    scene = Scene.of(3, latency_ms=1, tasks=200)
+    for host in scene.world.hosts:
+        scene.world.deliver(host, Idle(1))
+    scene.run(2)
+    assert len({task for host in scene.world.hosts for task in picks(host, 33)}) == 99

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from capability.ops import NS_PLAIN
-from mesh.core.limits import BEAT_MS
+from mesh.core.limits import BEAT_MS, HEARTBEAT_MS, KEEPALIVE_TIMEOUT_MS
 from mesh.core.writes import SetRegister
 from mesh.engine.claimants import SHARE_MS, Claimants
 from mesh.features.agents.registry import profile_writes
@@ -64,6 +64,35 @@ def test_two_sides_meet_only_when_all_tasks_are_taken_whatever_their_speeds():
     first, second, _ = scene.world.hosts
     assert sorted(picks(first)) == sorted(in_order(first))
     assert picks(first) == picks(second)[::-1]
+
+
+def test_the_sides_divide_the_backlog_as_soon_as_their_links_close():
+    scene = worked_together(2, tasks=100)
+    first, second, _ = scene.world.hosts
+    scene.world.partition({0, 2}, {1})
+    scene.run((KEEPALIVE_TIMEOUT_MS + HEARTBEAT_MS) / 1000)
+
+    def shares(host):
+        return Claimants().shares(host.running.replica, host.running.machines.beats, host.now)
+
+    assert shares(first) == Shares((first.signer.public,), (second.signer.public,))
+    assert shares(second) == Shares((second.signer.public,), (first.signer.public,))
+    scene.world.heal()
+    assert scene.world.run_until(lambda: shares(first) is shares(second) is None, within_s=15)
+
+
+@pytest.mark.full
+def test_a_short_partition_repeats_few_tasks(record_property):
+    world = World(1, beat_ms=BEAT_MS)
+    world.spawn(3)
+    load = WorkSharingLoad(world, 4, {"": 600}, work_s=1.0)
+    load.start()
+    world.run(until_s=35)
+    world.partition({0, 1}, {2})
+    world.run(until_s=65)
+    record_property("summary", f"{load.starts.restarts} of {len(load.starts.count)} done twice")
+    assert len(load.starts.count) > 300
+    assert load.starts.restarts < 0.02 * len(load.starts.count)
 
 
 def test_a_share_lasts_for_days_and_then_lapses():
