@@ -94,6 +94,8 @@ def show(item: dict[str, Any]) -> str:
         # Older nodes do not send `subitems`.
         f"  children  {item.get('subitems', item['children'])}",
     ]
+    if "input_preview" in item:
+        lines += _field("input", item["input_preview"])
     lines += map(by_machine, _task_state(item) + _wait(item) + outcome_lines(item))
     lines += [*_summary(item), *map(by_machine, history_lines(item)), *_file_lines(item)]
     for name, value in item["fields"].items():

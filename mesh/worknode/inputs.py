@@ -18,6 +18,8 @@ from mesh.worknode.text import instant_value
 INPUT: Final = "_input"
 #: Characters per field, so that four bytes each stay below a field's limit.
 _PART_CHARACTERS: Final = 15_000
+#: About a screen of text. It is below `_PART_CHARACTERS`, so that the first part is enough.
+PREVIEW_CHARACTERS_MAX: Final = 2_000
 _NOT_BEFORE: Final = "not_before"
 #: The start of the year 3000.
 _NEVER_MS: Final = 32_503_680_000_000
@@ -49,6 +51,16 @@ def has_input(replica: Readable, task: WorknodeId) -> bool:
 
 def input_of(replica: Readable, task: WorknodeId) -> str | None:
     return joined_text(replica, task, INPUT) or None
+
+
+def input_preview(replica: Readable, task: WorknodeId) -> str | None:
+    """Return a task's input, or the start of a long one with an ellipsis. Cost: O(1)."""
+    first_part = register(replica, task, NS_PLAIN, INPUT)
+    if not isinstance(first_part, str):
+        return None
+    if len(first_part) <= PREVIEW_CHARACTERS_MAX:
+        return first_part
+    return first_part[:PREVIEW_CHARACTERS_MAX] + "…"
 
 
 def with_input(task: WorknodeId, creation: Sequence[Write], text: str) -> list[list[Write]]:

@@ -280,6 +280,8 @@ def _details(item: dict[str, Any]) -> str:
         elif name not in {"title", "status", "priority"}:
             text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
             lines.append(f"{name}: {text}")
+    if "input_preview" in item:
+        lines.append(f"input: {item['input_preview']}")
     if item.get("failure") and not item["result"]:
         lines.append(f"failed before: {item['failure']}")
     lines += [f"escalated: {alert['title']}" for alert in item.get("escalations", ())]

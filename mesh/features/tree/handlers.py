@@ -58,7 +58,7 @@ from mesh.worknode.compose import Composed, create_writes, shared_key, update_wr
 from mesh.worknode.delivery import LAND
 from mesh.worknode.files import INTERNAL_ROLES, files_of
 from mesh.worknode.goals import BREAKDOWN, JUDGE, is_judged
-from mesh.worknode.inputs import with_input
+from mesh.worknode.inputs import input_preview, with_input
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import ancestors_of, is_archived, short_id
 from mesh.worknode.obstacles import WaitReason
@@ -92,7 +92,11 @@ class WorknodeDetails(WorknodeSummary, Levels, Costs, Attachments):
     """The response of `mesh show` for an item that is not a task."""
 
 
-class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments):
+class _ShownInput(TypedDict, total=False):
+    input_preview: str
+
+
+class TaskDetails(WorkView, Levels, Costs, TaskHistory, Attachments, _ShownInput):
     """The response of `mesh show` for a task: its fields, blockers, attempts and costs."""
 
     why: str | None
@@ -244,6 +248,8 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
     obstacle = context.node.tasks.obstacle(worknode_id, context.node.now().wall_ms)
     took = took_s(replica, worknode_id)
     target = to_json(read_fields(replica, worknode_id).register(NS_PLAIN, LAND))
+    preview = input_preview(replica, worknode_id)
+    shown_input: _ShownInput = {} if preview is None else {"input_preview": preview}
     task: TaskDetails = {
         **work_view(context, worknode_id),
         "why": None if obstacle is None else describe_obstacle(replica, obstacle),
@@ -261,6 +267,7 @@ async def show(context: Context, args: ShowArgs) -> WorknodeDetails | TaskDetail
         **levels,
         **costs,
         **history,
+        **shown_input,
     }
     return task
 
