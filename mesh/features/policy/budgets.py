@@ -228,8 +228,18 @@ def _amounts(by_unit: Mapping[str, int]) -> BudgetAmounts:
     }
 
 
+def reported_fraction(context: Context, spending: Spending) -> float:
+    """
+    Return the fraction of a budget that views report as taken.
+
+    A stopped node hears no machine, so it may set all that is left aside for them. That limits its
+    own claims, but says nothing about the budget.
+    """
+    return spending.taken() if context.is_running else spending.share
+
+
 def _view(context: Context, spending: Spending) -> BudgetView:
-    budget, used, taken = spending.budget, spending.used, spending.taken()
+    budget, used, taken = spending.budget, spending.used, reported_fraction(context, spending)
     view: BudgetView = {
         "of": reference(context.node.replica, spending.subtree),
         "period_s": budget.period_s,

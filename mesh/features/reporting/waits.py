@@ -18,7 +18,7 @@ from mesh.features.agents.questions import questions_of
 from mesh.features.landing.records import target_of
 from mesh.features.landing.revert_records import original_of
 from mesh.features.landing.waits import LASTING_MS, PULL_REQUEST, wait_of
-from mesh.features.policy.budgets import share_view, warning_of
+from mesh.features.policy.budgets import reported_fraction, share_view, warning_of
 from mesh.features.policy.gates import missing_verdicts, review_gates
 from mesh.features.policy.objections import objections_to
 from mesh.features.policy.spending import Spending, all_spending, spending_on
@@ -153,7 +153,7 @@ class Waits:
     def budgets(self) -> dict[WorknodeId, Found]:
         """The exhausted budgets, by the subtree that they are set on."""
         budgets = all_spending(self._context.node, may_lag=not self._context.operation)
-        spent = (one for one in budgets if one.is_exhausted)
+        spent = (one for one in budgets if reported_fraction(self._context, one) >= 1)
         return {one.subtree: Found(self._budget(one), id_text(one.subtree)) for one in spent}
 
     def _over_budget(self, task: WorknodeId, subtree: WorknodeId) -> Found:
@@ -198,6 +198,9 @@ class Waits:
             yield Found({**wait, "by": machine}, f"{node_id} stopped")
 
     def _budget(self, spending: Spending) -> Wait:
+        if reported_fraction(self._context, spending) < 1:
+            why = "its budget has room, but only for other machines while this node is off"
+            return new_wait("budget", why, "start this node, or its program", needs_person=False)
         if not self._context.can_see(spending.subtree):
             return new_wait("budget", "a budget above it is used up", "ask for it to be raised")
         short = short_id(self._replica, spending.subtree)

@@ -18,6 +18,8 @@ from mesh.features.tasks.reruns import INTERRUPTED, RERUNS_MAX
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.observe.processes import identity
+from mesh.operations.context import Context
+from tests.mesh.features.members import Member
 from tests.nights import seams
 from tests.nights.nodes import Host, Network
 
@@ -158,6 +160,22 @@ async def test_machines_that_are_apart_share_what_was_left_also_after_a_restart(
         assert "mesh forget" in (await it.a.do("show", node=one.run["node"]))["wait"]["hint"]
         await it.a.do("forget", peer=share["node_id"][:8], everywhere=True)
         assert await one.claim()
+
+
+async def test_a_stopped_node_reports_the_usage_and_still_leaves_others_their_shares(
+    mesh, autojump_clock
+):
+    async with mesh("ab", tasks=2, tokens=1_000) as it:
+        await running(it.b)
+        await part(it)
+        assert (await budget(it.a))["state"] == "exhausted"
+        stopped = Member(Context(it.a.calls.node, is_running=False))
+        report = await stopped.do("report")
+        assert report["hard_budgets"][0]["state"] == "ok"
+        assert not [cause for cause in report["causes"] if cause["needs_person"]]
+        assert await stopped.do("ready", claim=True) is None
+        await it.a.do("budget_set", node="/Shop", runs=1)
+        assert (await budget(stopped))["state"] == "exhausted"
 
 
 @pytest.mark.full
