@@ -50,8 +50,8 @@ class LogReader(Protocol):
     def export_all(self) -> Iterator[bytes]:
         """Yield the whole log, in chunks, to send to a new member; nothing if it is unavailable."""
 
-    def export_state(self) -> Iterator[bytes]:
-        """Yield the latest state snapshot and later entries, in chunks, for a new member."""
+    def export_state(self, also: Sequence[int]) -> Iterator[bytes]:
+        """Yield the latest snapshot, later entries and the entries *also*, for a new member."""
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:
         """

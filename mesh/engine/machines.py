@@ -103,7 +103,9 @@ class Machines:
             membership.choose = views.choose
         peer_exchange = PeerExchange(membership, replica, encode_message)
         chosen = (views,) if is_choosing else ()
-        bootstrap_sender = BootstrapSender(replica, reader, encode_message)
+        bootstrap_sender = BootstrapSender(
+            replica, reader, encode_message, partial(pin_link, membership)
+        )
         backfill = Backfill.load(replica, reader, encode_message, partial(pin_link, membership))
         voting = Voting(
             signer=replica.signer,

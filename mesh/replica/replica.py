@@ -24,7 +24,7 @@ from crdt.cells import Dot, dot_entry
 from crdt.classes import define
 from crdt.codec import encode
 from mesh.core.effects import Effect, Emit, Log, Persist
-from mesh.core.errors import Denied, StorageError
+from mesh.core.errors import Denied, NotHereYet, StorageError
 from mesh.core.events import Event
 from mesh.core.inputs import IssueGrant, Now, Submit
 from mesh.core.ports import LogReader
@@ -213,7 +213,10 @@ class Replica:
     def body_of(self, entry_id: bytes) -> bytes:
         """Return the body of an entry; empty if it has not arrived."""
         n = self.table.number.get(entry_id)
-        return b"" if n is None or self.entry_store.is_behind else self.entry_store.read(n).body
+        try:
+            return b"" if n is None else self.entry_store.read(n).body
+        except NotHereYet:
+            return b""
 
     # -- changing -------------------------------------------------------------------------------
 

@@ -73,15 +73,17 @@ def _pages(log: Log) -> Iterator[bytes]:
             yield encode_chunk(PAGE, number, data=data)
 
 
-def export_state(log: Log, saved: tuple[int, bytes] | None, until: int) -> Iterator[bytes]:
+def export_state(
+    log: Log, saved: tuple[int, bytes] | None, until: int, also: Iterable[int]
+) -> Iterator[bytes]:
     """
     Yield, as chunks, the minimum that a new member needs to start without the whole log.
 
-    That is the snapshot, the mesh's first log entry, and the entries from the snapshot to *until*.
-    Nothing is yielded without a snapshot.
+    That is the snapshot, the mesh's first log entry, the entries *also*, and those from the
+    snapshot to *until*. Nothing is yielded without a snapshot.
     """
     kept, data = saved if saved and 0 < saved[0] <= until else (0, b"")
-    numbers = sorted({1, *range(kept, until + 1)})
+    numbers = sorted({1, *(n for n in also if n < kept), *range(kept, until + 1)})
     while kept and numbers:
         found = [entry for n in numbers[:BUNDLE_ENTRIES] if (entry := log.entry(n)) is not None]
         found = found[: count_fitting(found)]

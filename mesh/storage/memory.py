@@ -196,7 +196,7 @@ class MemoryStore:
         """Yield nothing: the in-memory store cannot send its log to a new member in bulk."""
         return iter(())
 
-    def export_state(self) -> Iterator[bytes]:
+    def export_state(self, also: Sequence[int]) -> Iterator[bytes]:  # noqa: ARG002 - as declared
         return iter(())
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:  # noqa: ARG002 - as declared

@@ -251,9 +251,9 @@ class SqliteStore:
         # The last entry is determined when the first chunk is requested.
         yield from export_all(self._log, self._saved(), self.last_n())
 
-    def export_state(self) -> Iterator[bytes]:
+    def export_state(self, also: Sequence[int]) -> Iterator[bytes]:
         """Yield the snapshot and latest log entries as chunks, for a new member's quick start."""
-        yield from export_state(self._log, self._saved(), self.last_n())
+        yield from export_state(self._log, self._saved(), self.last_n(), also)
 
     def export_log(self, after: int, until: int) -> Iterator[bytes]:
         """Yield log entries in (*after*, *until*] as chunks, for a new member with a snapshot."""

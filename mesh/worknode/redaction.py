@@ -16,6 +16,7 @@ from crdt.cells import SET, CellKey, DotCell
 
 if TYPE_CHECKING:
     from mesh.worknode.reading import Readable
+    from mesh.worknode.store import Store
 
 _Document = TypeVar("_Document")
 
@@ -34,6 +35,19 @@ POINTER: Final = struct.Struct(">32sII")
 _STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "status", "stage", "at"})
 
 
+def _pointers(store: Store) -> list[bytes]:
+    cell = store.cell(store.root, REDACTIONS)
+    if not isinstance(cell, DotCell):
+        return []
+    values = (value for _, value in cell.dots.values())
+    return [value for value in values if isinstance(value, bytes) and len(value) == POINTER.size]
+
+
+def redacted_entries(store: Store) -> list[bytes]:
+    """Return the ids of the entries from which the redacted secrets are read."""
+    return [POINTER.unpack(pointer)[0] for pointer in _pointers(store)]
+
+
 def redactions(replica: Readable) -> dict[bytes, str]:
     """
     Return the secrets to hide from output, keyed by their encoded location in the log.
@@ -41,12 +55,10 @@ def redactions(replica: Readable) -> dict[bytes, str]:
     A secret is left out if the entry that contains it has not arrived yet.
     """
     store = replica.store
-    cell = store.cell(store.root, REDACTIONS)
-    if not isinstance(cell, DotCell):
+    if not (pointers := _pointers(store)):
         return {}
-    pointers = [value for _, value in cell.dots.values() if isinstance(value, bytes)]
     for pointer in pointers:
-        if pointer not in store.secrets and len(pointer) == POINTER.size:
+        if pointer not in store.secrets:
             entry_id, offset, length = POINTER.unpack(pointer)
             if body := replica.body_of(entry_id):
                 store.secrets[pointer] = body[offset : offset + length].decode(errors="replace")

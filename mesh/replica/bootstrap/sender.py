@@ -5,6 +5,9 @@ The new member requests one part at a time on a dedicated link and verifies the 
 afterwards. Usually the state goes first, and the log follows while the member works
 (`mesh.replica.bootstrap.backfill`). A small log is left to anti-entropy, which is as fast and
 verifies everything up front.
+
+Only a few transfers run at once, and the others wait in the order of their arrival. A waiting
+member gets an empty part now and then, which every version answers with its next request.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from mesh.core.inputs import Now
 from mesh.core.limits import MESSAGE_BYTES_MAX
 from mesh.core.ports import LogReader, Peer
 from mesh.replica.replica import Replica
+from mesh.worknode.redaction import redacted_entries
 
 #: Hello feature bit: this node can transfer its log.
 FEATURE_BOOTSTRAP: Final = 2
@@ -37,8 +41,15 @@ BOOTSTRAP_ENTRIES_MIN: Final = 4_096
 TAIL_DIVISOR: Final = 512
 #: A part is smaller than twice this size, so it fits one message.
 PART_BYTES: Final = 480 * 1024
-#: Concurrent transfers. Each keeps a snapshot in memory.
+#: Concurrent transfers of the state, each of which keeps a snapshot in memory. As many transfers
+#: of the log run beside them, so that members that already work never hold up those that cannot.
 TRANSFERS_MAX: Final = 4
+#: The interval between the empty parts for a waiting member. Shorter than a link stays pinned.
+KEEPALIVE_MS: Final = 2_000
+#: A transfer without a request for this long no longer holds up others, but may go on. A guess.
+STALLED_MS: Final = 15_000
+#: Unanswered requests that are remembered for a waiting member, which sends three.
+_UNANSWERED_MAX: Final = 4
 #: A backfilling member sends a request every few seconds. After this much silence it has given up.
 BACKFILL_TIMEOUT_MS: Final = 30_000
 
@@ -84,6 +95,25 @@ def read_bootstrap_data(fields: tuple[Value, ...]) -> BootstrapData:
     return BootstrapData(binary(data, "lent", most=MESSAGE_BYTES_MAX), done)
 
 
+@define(eq=False)
+class _Transfer:
+    request: BootstrapRequest | RangeRequest
+    #: The remaining parts. Nothing is read before the first is taken.
+    parts: Iterator[bytes]
+    answered_ms: int
+    unanswered: int = 0
+    has_begun: bool = False
+    has_ended: bool = False
+
+    def is_live(self, now: Now) -> bool:
+        is_stalled = now.mono_ms >= self.answered_ms + STALLED_MS
+        return not self.has_ended and not is_stalled
+
+
+def _is_backfill(request: BootstrapRequest | RangeRequest) -> bool:
+    return isinstance(request, RangeRequest) and request.until > 0
+
+
 @define
 class BootstrapSender:
     """Streams this node's snapshot and log to new members that request them."""
@@ -91,10 +121,10 @@ class BootstrapSender:
     replica: Replica
     reader: LogReader
     encode: Callable[[BootstrapData], bytes]
-    #: The request on each link, and its remaining parts.
-    transfers: dict[int, tuple[BootstrapRequest | RangeRequest, Iterator[bytes]]] = field(
-        factory=dict
-    )
+    #: Keeps the link to a node for a few seconds; a large mesh would close it as surplus.
+    pin_link: Callable[[NodeKey, Now], list[Effect]]
+    #: The transfer on each link, the oldest first.
+    transfers: dict[int, _Transfer] = field(factory=dict)
     #: The peer on each link.
     peers: dict[int, Peer] = field(factory=dict)
     #: When each member that still lacks part of the log last sent a request.
@@ -110,7 +140,8 @@ class BootstrapSender:
         return []
 
     def closed(self, link: int) -> None:
-        self.transfers.pop(link, None)
+        if self.transfers.pop(link, None) and self.transfers:
+            self.deadline = 0
         self.peers.pop(link, None)
 
     def backfilling_members(self, now: Now) -> frozenset[NodeKey]:
@@ -118,8 +149,9 @@ class BootstrapSender:
         since_ms = now.mono_ms - BACKFILL_TIMEOUT_MS
         return frozenset(key for key, at_ms in self.asked_ms.items() if at_ms > since_ms)
 
-    def tick(self, now: Now) -> list[Effect]:  # noqa: ARG002 - as declared
-        return []
+    def tick(self, now: Now) -> list[Effect]:
+        is_due = self.deadline is not None and now.mono_ms >= self.deadline
+        return self._serve(now) if is_due else []
 
     def handle(
         self,
@@ -135,41 +167,89 @@ class BootstrapSender:
         peer = self.peers[link].key
         if peer in self.asked_ms:
             self.asked_ms[peer] = now.mono_ms
-        asked, left = self.transfers.get(link, (None, iter(())))
-        if asked == message:
-            part = next(left, b"")
-            if not part and isinstance(message, RangeRequest) and message.until:
-                # The link stays open, but the transfer is over.
-                del self.transfers[link], self.asked_ms[peer]
-            return [Send(link, self.encode(BootstrapData(part, done=not part)))]
-        if not self._can_serve(link, message):
-            return [Send(link, self.encode(BootstrapData(b"", done=True)))]
-        effects: list[Effect] = []
-        if isinstance(message, RangeRequest):
-            self.asked_ms[peer] = now.mono_ms
-        if isinstance(message, RangeRequest) and message.until:
-            pieces = self.reader.export_log(message.after, message.until)
+        transfer = self.transfers.get(link)
+        if transfer is None or transfer.request != message:
+            return self._accept(link, message, now) + self._serve(now)
+        transfer.unanswered = min(transfer.unanswered + 1, _UNANSWERED_MAX)
+        # The last part makes room for a transfer that waits.
+        return self._answer(link, transfer, now) + self._serve(now)
+
+    def _accept(
+        self, link: int, request: BootstrapRequest | RangeRequest, now: Now
+    ) -> list[Effect]:
+        replica, effects = self.replica, list[Effect]()
+        if self._can_serve(link, request) and not _is_backfill(request):
+            effects += replica.snapshot(least=max(1, replica.table.last // TAIL_DIVISOR))
+        # The new snapshot may be the first that this member cannot read.
+        if not self._can_serve(link, request):
+            return [*effects, self._part(link, b"", done=True)]
+        if isinstance(request, RangeRequest):
+            self.asked_ms[self.peers[link].key] = now.mono_ms
+        self.transfers[link] = _Transfer(request, parts_of(self._export(request)), now.mono_ms)
+        return [*effects, self._part(link, b"", done=False)]
+
+    def _export(self, request: BootstrapRequest | RangeRequest) -> Iterator[bytes]:
+        """Yield the stream, from what is on disk when the transfer begins."""
+        if isinstance(request, BootstrapRequest):
+            yield from self.reader.export_all()
+        elif request.until:
+            yield from self.reader.export_log(request.after, request.until)
         else:
-            # The stream starts from what is on disk when the second request arrives.
-            is_whole = isinstance(message, BootstrapRequest)
-            pieces = self.reader.export_all() if is_whole else self.reader.export_state()
-            effects += self.replica.snapshot(least=max(1, self.replica.table.last // TAIL_DIVISOR))
-            if self.replica.store.pages and not self.peers[link].features & FEATURE_EVICTED_FILES:
-                # The new member cannot read the snapshot, and gets the log by anti-entropy.
-                self.asked_ms.pop(peer, None)
-                return [*effects, Send(link, self.encode(BootstrapData(b"", done=True)))]
-        self.transfers[link] = message, parts_of(pieces)
-        return [*effects, Send(link, self.encode(BootstrapData(b"", done=False)))]
+            # Without these entries, the member would show their secrets until it has the log.
+            numbers = map(self.replica.table.number.get, redacted_entries(self.replica.store))
+            yield from self.reader.export_state([n for n in numbers if n is not None])
+
+    def _serve(self, now: Now) -> list[Effect]:
+        """Begin the waiting transfers that have room, and keep the others alive."""
+        effects: list[Effect] = []
+        for link, transfer in list(self.transfers.items()):
+            if not transfer.unanswered:
+                continue
+            if self._has_room(transfer, now):
+                transfer.has_begun = True
+                if not self._can_serve(link, transfer.request):
+                    transfer.parts = iter(())
+                effects += self._answer(link, transfer, now)
+            elif now.mono_ms >= transfer.answered_ms + KEEPALIVE_MS:
+                transfer.unanswered -= 1
+                transfer.answered_ms = now.mono_ms
+                effects.append(self._part(link, b"", done=False))
+        live = {link: it for link, it in self.transfers.items() if it.is_live(now)}
+        for link in live:
+            effects += self.pin_link(self.peers[link].key, now)
+        since_ms = [it.answered_ms if it.unanswered else now.mono_ms for it in live.values()]
+        self.deadline = min(since_ms) + KEEPALIVE_MS if live else None
+        return effects
+
+    def _has_room(self, transfer: _Transfer, now: Now) -> bool:
+        running = (it for it in self.transfers.values() if it.has_begun and it.is_live(now))
+        is_backfill = _is_backfill(transfer.request)
+        return sum(_is_backfill(it.request) == is_backfill for it in running) < TRANSFERS_MAX
+
+    def _answer(self, link: int, transfer: _Transfer, now: Now) -> list[Effect]:
+        """Answer every request of a transfer, if it has begun."""
+        effects: list[Effect] = []
+        while transfer.has_begun and transfer.unanswered:
+            part = next(transfer.parts, b"")
+            transfer.unanswered -= 1
+            transfer.answered_ms, transfer.has_ended = now.mono_ms, not part
+            effects.append(self._part(link, part, done=not part))
+        if transfer.has_ended and _is_backfill(transfer.request):
+            # The link stays open, but the transfer is over.
+            del self.transfers[link]
+            self.asked_ms.pop(self.peers[link].key, None)
+        return effects
+
+    def _part(self, link: int, data: bytes, *, done: bool) -> Send:
+        return Send(link, self.encode(BootstrapData(data, done)))
 
     def _can_serve(self, link: int, message: BootstrapRequest | RangeRequest) -> bool:
         replica, entry_store = self.replica, self.replica.entry_store
-        is_small = replica.table.last < BOOTSTRAP_ENTRIES_MIN
         # A node with unverified bootstrap data of its own must not pass it on.
-        if (
-            is_small
-            or len(self.transfers.keys() - {link}) >= TRANSFERS_MAX
-            or entry_store.unverified_n
-        ):
+        if replica.table.last < BOOTSTRAP_ENTRIES_MIN or entry_store.unverified_n:
+            return False
+        reads_pages = self.peers[link].features & FEATURE_EVICTED_FILES
+        if replica.store.pages and not reads_pages and not _is_backfill(message):
             return False
         if isinstance(message, BootstrapRequest):
             return True
