@@ -25,6 +25,7 @@ Source: docs/internals/formats/log.md, rules 1, 2, 3, 7, 9 and 11.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 
 from capability.authority import Authority
@@ -99,6 +100,7 @@ class Ledger:
         self.links, self._pins, self._lanes = validator.links, validator.pins, validator.lanes
         # For each forked lane, the inputs to its resolution at the last validation.
         self._forked: dict[LaneKey, tuple[object, ...]] = {}
+        self._members: tuple[NodeKey, ...] | None = None
 
     # Stored entries.
 
@@ -264,9 +266,21 @@ class Ledger:
         return self.links.granted_to(author)
 
     def members(self) -> tuple[NodeKey, ...]:
-        """Return the sorted root keys and public keys of unrevoked members. Cost: O(grants)."""
-        roots = filter(self.is_current_root, self.links.roots)
-        return tuple(sorted({*roots, *self._validator.cuts.members()}))
+        """
+        Return the sorted root keys and public keys of unrevoked members.
+
+        The same object is returned until a grant may have changed; the next call costs O(grants).
+        """
+        if self._members is None:
+            roots = filter(self.is_current_root, self.links.roots)
+            self._members = tuple(sorted({*roots, *self._validator.cuts.members()}))
+        return self._members
+
+    def is_member(self, author: NodeKey) -> bool:
+        """Whether *author* is one of `members`."""
+        members = self.members()
+        at = bisect_left(members, author)
+        return at < len(members) and members[at] == author
 
     def is_current_root(self, author: NodeKey) -> bool:
         """Whether *author* is a root key that no rotation has replaced."""
@@ -335,6 +349,7 @@ class Ledger:
     def _add_genesis(self, entry: Entry) -> Change:
         assert self.place(entry.header, entry.id) is Placement.NEXT
         genesis = self.links.begin(entry, self.mesh_id)
+        self._members = None
         self.authority_seq_max = genesis.limit(LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX)
         self._validator.ends.dead_max = genesis.limit(LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
         lane = Lane.of_genesis(entry.id, entry.header.hlc)
@@ -372,6 +387,7 @@ class Ledger:
         named: bool,
     ) -> Change:
         """Update all cached validation results after the lane *key* grew. Nothing else does."""
+        self._members = None
         lane = self._lanes[key]
         is_new_fork = lane.fork_seq != before[0]
         leaves = {act.id for act in resolved if act.header.kind == KIND_GRANT}

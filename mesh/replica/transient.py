@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
+from weakref import WeakKeyDictionary
 
 from capability.bodies import JOIN
 from capability.ids import NodeKey
@@ -19,6 +20,7 @@ from mesh.core.writes import AddToSet, Write
 from mesh.worknode.node_profile import has_left
 
 if TYPE_CHECKING:
+    from capability.ledger import Ledger
     from mesh.replica.replica import Replica
     from mesh.replica.state.entry_store import EntryStore
 
@@ -26,6 +28,10 @@ if TYPE_CHECKING:
 EPHEMERAL: Final = " (ephemeral)"
 #: The root's set of node keys; its namespace requires ADMIN.
 _FORGOTTEN: Final = (NS_CONFIG, "_forgotten")
+#: By ledger: its members when they were last read, and the permanent ones among them.
+_PERMANENT: Final[WeakKeyDictionary[Ledger, tuple[object, tuple[NodeKey, ...]]]] = (
+    WeakKeyDictionary()
+)
 
 
 def ephemeral_label(role: str) -> str:
@@ -38,13 +44,19 @@ def is_ephemeral(replica: Replica, member: NodeKey) -> bool:
     return _is_ephemeral(replica.entry_store, member)
 
 
+def permanent_members(entry_store: EntryStore) -> tuple[NodeKey, ...]:
+    """Return the members that are not ephemeral, sorted. Cost: O(1) until a grant changes."""
+    members = entry_store.ledger.members()
+    read_from, permanent = _PERMANENT.get(entry_store.ledger, (None, ()))
+    if read_from is not members:
+        permanent = tuple(key for key in members if not _is_ephemeral(entry_store, key))
+        _PERMANENT[entry_store.ledger] = members, permanent
+    return permanent
+
+
 def lasting_members(entry_store: EntryStore) -> list[NodeKey]:
     """Return the members that are worth waiting for: they are not ephemeral, and have not left."""
-    return [
-        key
-        for key in entry_store.ledger.members()
-        if not _is_ephemeral(entry_store, key) and not has_left(entry_store.store, key)
-    ]
+    return [key for key in permanent_members(entry_store) if not has_left(entry_store.store, key)]
 
 
 def _is_ephemeral(entry_store: EntryStore, member: NodeKey) -> bool:
@@ -80,14 +92,7 @@ def current_members(replica: Replica, listed: Collection[NodeKey]) -> list[NodeK
 
     Ephemeral and forgotten members are left out too, except this node and those in *listed*.
     """
-    marks = forgotten(replica)
-    return [
-        key
-        for key in replica.entry_store.ledger.members()
-        if not has_left(replica.store, key)
-        and (
-            key in listed
-            or key == replica.author
-            or not (key in marks or is_ephemeral(replica, key))
-        )
-    ]
+    marks, entry_store = forgotten(replica), replica.entry_store
+    members = {key for key in permanent_members(entry_store) if key not in marks}
+    members.update(filter(entry_store.ledger.is_member, (replica.author, *listed)))
+    return sorted(key for key in members if not has_left(replica.store, key))

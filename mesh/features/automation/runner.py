@@ -104,7 +104,8 @@ class Runner:
         node, now = self.node, self.node.now()
         last_heard = (
             (key, node.beats.last_heard_s(key, now))
-            for key in node.replica.entry_store.ledger.members()
+            for key in sorted({node.node_key, *node.beats.heard})
+            if node.replica.entry_store.ledger.is_member(key)
         )
         return [key for key, ago_s in last_heard if ago_s is not None and ago_s < LIVE_S]
 

@@ -106,7 +106,6 @@ class LogPublisher:
             return
         # After a failure or a cancellation below, the next call lists all logs.
         has_listed, self._has_listed = self._has_listed, False
-        # Listing the members takes a millisecond in a large mesh.
         if not (self._has_other(node.hellos()) or self._has_other(ledger.members())):
             return  # A node that is alone has nobody to share with.
         if (node.home.path / attempt_logs.FOLDER).is_dir():

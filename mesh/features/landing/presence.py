@@ -18,6 +18,7 @@ from crdt.classes import define, field
 from mesh.core.errors import Denied
 from mesh.core.sessions import Process, of_process, process_in, read_process
 from mesh.features.agents.claim_views import is_unresponsive
+from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.landing import forge_writer
 from mesh.features.landing.records import Target, is_same_repository
@@ -158,7 +159,7 @@ def _published(context: Context) -> dict[NodeKey, dict[_Queue, _State]]:
         landers.read_at = replica.table.last
         landers.published = {
             author: states
-            for author in sorted({node.node_key, *replica.entry_store.ledger.members()})
+            for author in publishers(node, _FIELD)
             if (states := _parse(profile_field(replica, author, _FIELD)))
         }
     return landers.published

@@ -21,6 +21,7 @@ import trio
 
 from crdt.classes import define, field
 from mesh.core.errors import MeshError
+from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.index.service import index_of
 from mesh.features.monitoring import notices
@@ -207,7 +208,7 @@ class Notifier:
         """Return what the nodes have told on a route, the latest first; never an empty list."""
         node, name = self.node, self._field(route)
         # Each node has a console and files of its own.
-        members = node.replica.entry_store.ledger.members() if is_remote(route.channel) else ()
+        members = publishers(node, name) if is_remote(route.channel) else ()
         records = [route.told or Told()]
         for author in {node.node_key, *members}:
             match profile_field(node.replica, author, name):

@@ -20,7 +20,7 @@ from mesh.gossip.targets import PeerView
 from mesh.node.node import Node
 from mesh.node.polling import poll
 from mesh.replica.replica import Replica
-from mesh.replica.transient import forgotten, is_ephemeral
+from mesh.replica.transient import forgotten, is_ephemeral, permanent_members
 from mesh.swarm.heartbeats import MISSED_MIN
 from mesh.worknode.folders import ALERTS, folder_named, folder_writes
 from mesh.worknode.reading import read_fields
@@ -46,9 +46,7 @@ def down_peers(node: Node) -> Iterator[Problem]:
     """
     now, beats, replica = node.now(), node.beats, node.replica
     # Ephemeral machines neither raise these alerts nor are their subject.
-    members = {
-        key for key in replica.entry_store.ledger.members() if not is_ephemeral(replica, key)
-    }
+    members = set(permanent_members(replica.entry_store))
     if node.node_key not in members:
         return
     members -= departed(node)
@@ -132,10 +130,11 @@ def stale_alert_writes(node: Node) -> list[Write]:
     """
     replica, now = node.replica, node.now()
     views = node.known_peers()
-    gone = set(replica.entry_store.ledger.members()).difference(view.node for view in views)
+    permanent = permanent_members(replica.entry_store)
+    gone = set(permanent).difference(view.node for view in views)
     gone |= {view.node for view in views if has_new_key(view, views)}
     # Alerts can have other subjects, such as plans.
-    members = {key.hex(): key for key in replica.entry_store.ledger.members()}
+    members = {key.hex(): key for key in permanent}
     resolutions: list[Write] = []
     for alert in replica.store.tree.family(folder_named(replica.store, ALERTS)):
         origin, reader = replica.store.origins.get(alert), read_fields(replica, alert)

@@ -13,6 +13,7 @@ from typing import Final
 from capability.ops import NS_SELF
 from crdt.hlc import milliseconds
 from mesh.features.agents.claim_views import is_unresponsive
+from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
@@ -68,7 +69,7 @@ async def _publish_stop(node: Node) -> None:
 def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
     """Yield the node id, name and last stop of each machine that has one, even if it is down."""
     node, replica = context.node, context.node.replica
-    for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
+    for author in publishers(node, _STOPPED):
         is_own = author == node.node_key
         match _own_stop(node) if is_own else profile_field(replica, author, _STOPPED):
             case [str(reason), str(hint), int(at_ms)] if abs(
@@ -81,7 +82,7 @@ def stopped_workers(context: Context) -> Iterator[tuple[str, str, Stop]]:
 def paused_machines(context: Context) -> Iterator[tuple[str, str, list[str]]]:
     """Yield the node id and name of each responsive machine with paused workers, and why."""
     node, replica = context.node, context.node.replica
-    for author in sorted({node.node_key, *replica.entry_store.ledger.members()}):
+    for author in publishers(node, _FIELD):
         is_own = author == node.node_key
         paused = _own(node) if is_own else profile_field(replica, author, _FIELD)
         if not isinstance(paused, dict) or not paused:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import product
 from typing import Final
 
 from mesh.core.waits import new_wait
 from mesh.features.agents.claim_views import is_unresponsive
+from mesh.features.agents.publishers import publishers
 from mesh.features.agents.registry import profile_field, profile_writes
 from mesh.features.reporting.waits import Found
 from mesh.node.node import Node
@@ -46,8 +46,8 @@ def setup_needed(context: Context, *codes: str) -> Iterator[Found]:
     node, replica = context.node, context.node.replica
     if not context.can_see(replica.store.root):
         return
-    authors = sorted({node.node_key, *replica.entry_store.ledger.members()})
-    for code, author in product(codes or _FOLDERS, authors):
+    pairs = [(code, key) for code in codes or _FOLDERS for key in publishers(node, f"_{code}")]
+    for code, author in pairs:
         is_own = author == node.node_key
         rows = _own(node, code) if is_own else profile_field(replica, author, f"_{code}")
         if not isinstance(rows, list) or (

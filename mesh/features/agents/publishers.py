@@ -1,0 +1,56 @@
+"""
+The members that have set a field of their profile.
+
+Runners stay members after they have gone, so a periodic job must not read every profile.
+"""
+
+from __future__ import annotations
+
+from capability.ids import NodeKey, WorknodeId
+from crdt.classes import define, field
+from mesh.features.agents.registry import profile_field
+from mesh.node.node import Node
+from mesh.replica.replica import Replica
+from mesh.worknode.node_profile import profile_id
+from mesh.worknode.store import Store
+
+
+@define(eq=False)
+class _Publishers:
+    _store: Store | None = None
+    _changed: set[WorknodeId] = field(factory=set)
+    _members: tuple[NodeKey, ...] = ()
+    _by_profile: dict[WorknodeId, NodeKey] = field(factory=dict)
+    _by_field: dict[str, set[NodeKey]] = field(factory=dict)
+
+    def of(self, replica: Replica, name: str) -> set[NodeKey]:
+        changed = self._changed_members(replica)
+        for known, authors in self._by_field.items():
+            authors.difference_update(changed)
+            authors.update(_with_field(replica, changed, known))
+        if name not in self._by_field:
+            self._by_field[name] = _with_field(replica, set(self._by_profile.values()), name)
+        return self._by_field[name]
+
+    def _changed_members(self, replica: Replica) -> set[NodeKey]:
+        """Return the members that are new since the last call, or whose profile has changed."""
+        store, members = replica.store, replica.entry_store.ledger.members()
+        if self._store is not store:
+            self._store, self._changed, self._by_field = store, store.follow_rarely(), {}
+        changed = {self._by_profile[item] for item in self._changed if item in self._by_profile}
+        self._changed.clear()
+        if members is not self._members:
+            self._members, new = members, set(members).difference(self._by_profile.values())
+            self._by_profile.update((profile_id(store.root, key), key) for key in new)
+            changed |= new
+        return changed
+
+
+def _with_field(replica: Replica, members: set[NodeKey], name: str) -> set[NodeKey]:
+    return {key for key in members if profile_field(replica, key, name) is not None}
+
+
+def publishers(node: Node, name: str) -> list[NodeKey]:
+    """Return this node and the members with the field *name*, sorted. Cost: O(changes + result)."""
+    authors = node.services.get(_Publishers).of(node.replica, name)
+    return sorted({node.node_key, *filter(node.replica.entry_store.ledger.is_member, authors)})
