@@ -137,14 +137,11 @@ async def _run(
     from mesh.api.http.listener import bind_web  # noqa: PLC0415 - as above
     from mesh.api.socket.server import bind_socket, serve  # noqa: PLC0415 - as above
     from mesh.features.backup.snapshots import save_rebuilt  # noqa: PLC0415 - as above
-    from mesh.node.bootstrap import bootstrap_home  # noqa: PLC0415 - as above
+    from mesh.node.bootstrap import Bootstrap  # noqa: PLC0415 - as above
     from mesh.node.node import open_node  # noqa: PLC0415 - as above
     from mesh.transport import tcp  # noqa: PLC0415 - as above
 
     stop = trio.Event()
-    await bootstrap_home(
-        Path(options.home), options.peers, partial(_report_bootstrap, report), routes
-    )
     async with open_node(
         options.home,
         listen=options.listen,
@@ -155,6 +152,7 @@ async def _run(
         advertise=options.advertise,
         beat_s=options.beat_s,
         routes=routes,
+        bootstrap=Bootstrap(partial(_report_bootstrap, report)),
     ) as node:
         await save_rebuilt(node, report)
         web = await bind_web(node, options.http)
@@ -191,7 +189,10 @@ async def _run(
 def _report_bootstrap(report: Report, received: int) -> None:
     from cli.output.processes import size  # noqa: PLC0415 - only for a new member
 
-    report(f"received {size(received)} of the log")
+    if received:
+        report(f"received {size(received)} of the log")
+    else:
+        report("waiting for a member that is sending the log to other new members")
 
 
 def tune_interpreter() -> None:

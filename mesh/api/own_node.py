@@ -26,6 +26,7 @@ from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.inputs import Address
 from mesh.core.limits import BEAT_MS
 from mesh.features.cluster.handover import hand_over
+from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import wall_ms
 from mesh.node.first_sync import CONTACT_S_MAX, catch_up
 from mesh.node.node import LISTEN, open_node
@@ -167,7 +168,8 @@ def join(
         advertise: As for `open_node`.
         mdns: As for `open_node`.
         beat_s: As for `open_node`.
-        timeout_s: The longest wait for admission, for the sync, and for the hand-over.
+        timeout_s: The longest wait for admission, for the sync, and for the hand-over. The
+            download of a large mesh's state goes on for as long as the member keeps answering.
 
     Raises:
         UsageError: The ticket is mistyped, or an argument is invalid.
@@ -246,7 +248,10 @@ async def _running(plan: _Plan) -> AsyncIterator[Node]:
                 if not tickets:
                     raise
         yield node
+        deadline_s = trio.current_time() + plan.timeout_s
         await _hand_over(node, plan.timeout_s)
+        with trio.move_on_at(deadline_s):
+            await _complete_log(node)
 
 
 @asynccontextmanager
@@ -262,6 +267,7 @@ async def _joined(plan: _Plan, ticket: str) -> AsyncIterator[Node]:
         opening = open_node(
             plan.home, listen=plan.listen, peers=plan.peers, advertise=plan.advertise,
             mdns=plan.mdns, region=plan.region, beat_s=plan.beat_s,
+            bootstrap=Bootstrap(silence_s_max=plan.timeout_s),
         )  # fmt: skip
         async with with_services(opening, serve=True, housekeeping=True) as node:
             await _sync(node, plan.timeout_s, is_new=is_new and bool(ticket))
@@ -334,6 +340,14 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
                 hint="start a member, name one in `peers`, or raise `timeout_s`; then join again",
             )
+        await trio.sleep(_POLL_S)
+
+
+async def _complete_log(node: Node) -> None:
+    """Let a new permanent member receive the log, which a short program would never have."""
+    if is_ephemeral(node.replica, node.node_key):
+        return
+    while node.replica.entry_store.is_behind and node.hellos():  # noqa: ASYNC110 - no event
         await trio.sleep(_POLL_S)
 
 

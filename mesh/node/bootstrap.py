@@ -1,6 +1,8 @@
 """
 Bootstrap: a node that joins a large mesh downloads a peer's state before it first starts.
 
+`open_node` does this for `mesh join` and `mesh.join` alike.
+
 It dials the members named in its ticket, exchanges hello messages as on any connection, and
 requests the state or the whole log in chunks (`mesh.replica.bootstrap.sender`). On any failure the
 home is unchanged, and the log arrives through anti-entropy instead. The data is verified later,
@@ -14,14 +16,14 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from io import BufferedReader, RawIOBase
-from pathlib import Path
+from math import inf
 from typing import Any, BinaryIO, Final
 
 import trio
 
 from capability.entry import Entry
 from capability.keys import SeedSigner
-from crdt.classes import define, field
+from crdt.classes import define, field, frozen
 from mesh.channel import Channel, ChannelError, ChannelEvent, Closed, HandshakeFailed, Message
 from mesh.core.chunks import read_chunks
 from mesh.core.errors import MeshError
@@ -34,7 +36,7 @@ from mesh.engine.wire import decode_message, encode_message
 from mesh.gossip.messages import Hello
 from mesh.node.clock import system_now
 from mesh.node.handshake import ChannelKeys, greet
-from mesh.node.setup import META_TICKET_PEERS, read_addresses
+from mesh.node.setup import META_TICKET_PEERS, read_addresses, read_chain
 from mesh.replica.bootstrap.backfill import backfill_record
 from mesh.replica.bootstrap.sender import (
     FEATURE_BOOTSTRAP,
@@ -45,12 +47,12 @@ from mesh.replica.bootstrap.sender import (
 )
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import META_UNVERIFIED
-from mesh.replica.write.genesis import META_JOIN_SEED, META_MESH, META_NAME
+from mesh.replica.write.genesis import META_JOIN_CHAIN, META_JOIN_SEED, META_MESH, META_NAME
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bootstrap import import_all, import_state
 from mesh.storage.transaction import Transaction
 from mesh.transport import tcp
-from mesh.transport.routes import TCP_ONLY, Routes
+from mesh.transport.routes import Routes
 
 #: How long to wait for a member's hello before falling back to anti-entropy. An estimate.
 HELLO_S_MAX: Final = 10.0
@@ -68,49 +70,61 @@ _TRANSFER_ERRORS: Final = (
 )
 
 
-async def bootstrap_home(
-    home_path: Path,
-    peers: Sequence[Address] = (),
-    on_progress: Callable[[int], None] = lambda _: None,
-    routes: Routes = TCP_ONLY,
-) -> int:
+@frozen
+class Bootstrap:
     """
-    Download a peer's state snapshot or whole log for a node that has joined but never run.
+    How the caller of `open_node` follows a new member's download.
 
-    Args:
-        home_path: The new node's home. The node must not be running.
-        peers: Addresses of peers to try, besides those in the node's ticket.
-        on_progress: Called after each chunk with the number of bytes received so far.
-        routes: The tunnels that may be used.
-
-    Returns:
-        The number of log entries that the download covers, or 0 if nothing was transferred and
-            nothing changed.
+    Attributes:
+        on_progress: Called with the bytes received so far; they are 0 while it waits for its turn.
+        silence_s_max: Shortens the waits for a member that does not answer.
     """
-    with suppress(*_TRANSFER_ERRORS):
-        home = Home.open(home_path)
-        with home.lock(), SqliteStore(home.database_path) as store:
-            if store.meta(META_JOIN_SEED) is None or store.last_n() != 1 or store.pending():
+
+    on_progress: Callable[[int], None] = lambda _: None
+    silence_s_max: float = inf
+
+    async def run(
+        self, home: Home, store: SqliteStore, peers: Sequence[Address], routes: Routes
+    ) -> int:
+        """
+        Download a peer's state or whole log, if the locked *home* has received nothing yet.
+
+        Members are sought at the ticket's addresses and at *peers*.
+
+        Returns:
+            The number of log entries that the download covers, or 0 if nothing changed.
+        """
+        with suppress(*_TRANSFER_ERRORS), trio.move_on_after(TRANSFER_S_MAX):
+            if not _is_new(store):
                 return 0
             ticket_peers = read_addresses(store.meta(META_TICKET_PEERS))
             addresses = dict.fromkeys((*ticket_peers, *routes.on_relays(ticket_peers), *peers))
-            with trio.move_on_after(TRANSFER_S_MAX):
-                return await _transfer(home, store, tuple(addresses), on_progress, routes)
-    return 0
+            return await _transfer(home, store, tuple(addresses), self, routes)
+        return 0
+
+
+def _is_new(store: SqliteStore) -> bool:
+    """Whether a home has only its ticket's entries, as also after a join that reached no member."""
+    if store.meta(META_JOIN_SEED) is None or store.meta(META_UNVERIFIED) or store.pending():
+        return False
+    chain = read_chain(store.meta(META_JOIN_CHAIN))
+    return store.last_n() <= len(chain) and all(
+        stored.entry.encode() in chain for stored in store.entries()
+    )
 
 
 async def _transfer(
     home: Home,
     store: SqliteStore,
     addresses: Sequence[Address],
-    on_progress: Callable[[int], None],
+    options: Bootstrap,
     routes: Routes,
 ) -> int:
     signer = SeedSigner(home.seed())
     mesh_id = store.meta(META_MESH) or b""
     replica = Replica.load(store, signer=signer, now=system_now())
     keys = ChannelKeys.create(signer, mesh_id)
-    connection = await _dial_first(addresses, keys, routes)
+    connection = await _dial_first(addresses, keys, routes, options.silence_s_max)
     if connection is None:
         return 0
     try:
@@ -123,7 +137,7 @@ async def _transfer(
         mark = (
             backfill_record(connection.caller.key, 0) if isinstance(request, RangeRequest) else None
         )
-        with BufferedReader(_ChunkReader(connection, encoded_request, on_progress)) as file:
+        with BufferedReader(_ChunkReader(connection, encoded_request, options.on_progress)) as file:
             return await trio.to_thread.run_sync(
                 _install, store, file, replica.entry_store.read(1), mark
             )
@@ -164,6 +178,7 @@ class _PeerConnection:
     stream: trio.abc.Stream
     channel: Channel
     caller: RemotePeer
+    silence_s_max: float
     received: deque[ChannelEvent] = field(factory=deque)
 
     async def send(self, data: bytes) -> None:
@@ -181,7 +196,7 @@ class _PeerConnection:
                     message = decode_message(event.data, size_max=MESSAGE_BYTES_MAX)
                     if isinstance(message, kinds):
                         return message
-            with trio.fail_after(PART_S_MAX):
+            with trio.fail_after(min(PART_S_MAX, self.silence_s_max)):
                 data = await self.stream.receive_some(_READ_BYTES)
             if not data:
                 raise HandshakeFailed("the peer disconnected during the initial download")
@@ -198,7 +213,7 @@ class _PeerConnection:
 
 
 async def _dial_first(
-    addresses: Sequence[Address], keys: ChannelKeys, routes: Routes
+    addresses: Sequence[Address], keys: ChannelKeys, routes: Routes, silence_s_max: float
 ) -> _PeerConnection | None:
     """Dial all *addresses* at once, and return the first authenticated connection, or None."""
     connections: list[_PeerConnection] = []
@@ -210,10 +225,11 @@ async def _dial_first(
                 await trio.aclose_forcefully(stream)
                 return
             caller = RemotePeer(done.peer, done.handshake_hash)
-            connections.append(_PeerConnection(stream, channel, caller, deque(done.early)))
+            early = deque[ChannelEvent](done.early)
+            connections.append(_PeerConnection(stream, channel, caller, silence_s_max, early))
             nursery.cancel_scope.cancel()
 
-    with trio.move_on_after(HELLO_S_MAX):
+    with trio.move_on_after(min(HELLO_S_MAX, silence_s_max)):
         async with trio.open_nursery() as nursery:
             for address in addresses:
                 nursery.start_soon(dial, address)

@@ -44,6 +44,7 @@ from mesh.core.writes import Write
 from mesh.gossip.messages import Hello
 from mesh.gossip.session import LinkSync
 from mesh.gossip.targets import PeerView
+from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import system_now
 from mesh.node.invitations import Admitter
 from mesh.node.pairing import PairingOffer
@@ -410,10 +411,12 @@ async def open_node(
     is_offline: bool = False,
     beat_s: float = BEAT_MS / 1000,
     routes: Routes = TCP_ONLY,
+    bootstrap: Bootstrap | None = None,
 ) -> AsyncIterator[Node]:
     """
     Run a node without background services; `mesh.open_node` describes the arguments.
 
+    With *bootstrap*, a new member of a large mesh first downloads a peer's state.
     However the block ends, buffered writes are appended (within `SEAL_S_MAX`) and peers notified.
     """
     self_test()
@@ -425,6 +428,9 @@ async def open_node(
     with ExitStack() as stack:
         opened_home, store, log = _open_home(Path(home), stack)
         listeners = await _bind(listen, stack)
+        # This comes after binding, so that a port in use does not spend the ticket.
+        if bootstrap is not None:
+            await bootstrap.run(opened_home, store, peers, routes)
         parts = await assemble(opened_home, store, log, tcp.bound_addresses(listeners), options)
         stack.callback(parts.close)
         node = Node(parts, commits=store.commits)

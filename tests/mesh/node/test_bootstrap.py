@@ -19,7 +19,7 @@ from mesh.core.compression import decompress
 from mesh.core.errors import MeshError, StorageError
 from mesh.core.records import PutProof
 from mesh.node import bootstrap, bootstrap_verify
-from mesh.node.bootstrap import bootstrap_home
+from mesh.node.bootstrap import Bootstrap
 from mesh.node.bootstrap_checks import SIGNATURES, STATE, find_problems
 from mesh.node.driver import Driver
 from mesh.node.node import Node
@@ -28,6 +28,7 @@ from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.storage import Home, SqliteStore
 from mesh.storage.bundles import pack_entries, unpack_entries
 from mesh.storage.rules import bundle_checksum, snapshot_checksum
+from mesh.transport.routes import TCP_ONLY
 from tests.cli.machine import ROOT, Machine
 from tests.crash.homes import converge, found_mesh, invite
 from tests.mesh.replica.altered import altered
@@ -41,6 +42,12 @@ def _small(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 100)
     return
+
+
+async def bootstrap_home(path: Path, peers=(), on_progress=lambda _: None, routes=TCP_ONLY) -> int:
+    """Download as `open_node` does, but do not start the node."""
+    with SqliteStore(Home(path).database_path) as store:
+        return await Bootstrap(on_progress).run(Home.open(path), store, peers, routes)
 
 
 async def bootstrapped(alpha: Node, path: Path) -> Path:
@@ -86,8 +93,7 @@ async def test_previously_used_home_does_not_bootstrap(tmp_path: Path) -> None:
     async with up(found_mesh(tmp_path / "a")) as alpha:
         home = await bootstrapped(alpha, tmp_path / "b")
         assert await bootstrap_home(home) == 0
-        assert await bootstrap_home(alpha.home.path) == 0
-    assert await bootstrap_home(missing_home(tmp_path)) == 0
+    assert await bootstrap_home(alpha.home.path) == 0
 
 
 @pytest.mark.parametrize("bound", ["PART_S_MAX", "TRANSFER_S_MAX"])
@@ -104,11 +110,6 @@ async def test_interrupted_bootstrap_leaves_the_home_unchanged(
 
             assert await bootstrap_home(home, (), stop_responding) == 0
         assert await bootstrap_home(home) == alpha.replica.table.last
-
-
-def missing_home(tmp_path: Path) -> Path:
-    """Return the path of a home that does not exist."""
-    return tmp_path / "nothing"
 
 
 async def test_small_log_is_not_bootstrapped(

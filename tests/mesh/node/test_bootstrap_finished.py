@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from mesh.engine import hello
-from mesh.node.bootstrap import bootstrap_home
 from mesh.node.clock import wall_ms
 from mesh.node.setup import prepare_join
 from mesh.replica.bootstrap import sender
 from tests.mesh.features.members import mesh_of, until
+from tests.mesh.node.test_bootstrap import bootstrap_home
 
 
 @pytest.mark.full

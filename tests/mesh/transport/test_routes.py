@@ -10,7 +10,7 @@ import trio
 from attrs import evolve
 
 from capability.ticket import decode_ticket
-from mesh.node import bootstrap, tunnels
+from mesh.node import tunnels
 from mesh.node.clock import wall_ms
 from mesh.node.node import open_node
 from mesh.node.setup import prepare_join
@@ -18,6 +18,7 @@ from mesh.replica.bootstrap import sender
 from mesh.transport import ssh, tcp
 from mesh.transport.routes import open_routes
 from tests.crash.homes import converge, found_mesh, signer_of, ticket_of
+from tests.mesh.node.test_bootstrap import bootstrap_home
 from tests.worst.homes import LOOPBACK, until, write
 
 CLOSED_EARLY = "kex_exchange_identification: Connection closed by remote host"
@@ -74,7 +75,7 @@ async def test_nodes_that_accept_nothing_sync_with_one_login_each(tmp_path, host
         await write(a, "hello")
         home = await invited(a, tmp_path / "b")
         async with open_routes(["ssh://ben@RELAY.test:2222"]) as routes:
-            assert await bootstrap.bootstrap_home(home, routes=routes)
+            assert await bootstrap_home(home, routes=routes)
             async with open_node(home, listen=(), mdns=False, routes=routes) as b:
                 await converge(a, b)
                 await until(lambda: routes_of(b) == ["ssh://ben@RELAY.test:2222"], "b's route")
