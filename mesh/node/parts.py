@@ -42,7 +42,7 @@ from mesh.observe.logs import LogLimiter, NodeLog
 from mesh.replica.state.entry_store import META_UNVERIFIED
 from mesh.replica.write.genesis import META_MESH, META_MESH_NAME, META_NAME
 from mesh.storage import Home, SqliteStore
-from mesh.transport.discovery import Announcement, Discovery
+from mesh.transport.discovery import Announcement, Discovery, Missing
 from mesh.transport.interfaces import nearest_first, own_addresses, reachable_at
 from mesh.transport.routes import TCP_ONLY, Routes
 
@@ -168,6 +168,7 @@ async def assemble(
     )
     mesh_name = (store.meta(META_MESH_NAME) or b"").decode(errors="ignore")
     describe = partial(_announcement, mesh_id, signer.public, tuple(bound), mesh_name)
+    discovery = Discovery(describe, inbox.put, log, missing=lambda: _missing(driver.engine))
     return Parts(
         home,
         mesh_id=mesh_id,
@@ -178,7 +179,7 @@ async def assemble(
         driver=driver,
         links=links,
         subscriptions=subscriptions,
-        discovery=Discovery(describe, inbox.put, log) if options.mdns else None,
+        discovery=discovery if options.mdns else None,
         recorder=recorder,
         store=store,
         file_jobs=file_jobs,
@@ -200,6 +201,17 @@ def _announcement(
     mesh_id: bytes, node_key: NodeKey, bound: Sequence[Address], mesh_name: str, own: Sequence[str]
 ) -> Announcement:
     return Announcement(mesh_id, node_key, reachable_at(bound, own), mesh_name)
+
+
+def _missing(engine: Engine) -> Missing:
+    """Return the members that discovery should ask for. A mesh of one machine misses none."""
+    peers = [target for target in engine.membership.targets.values() if target.node]
+    if any(peer.accepted for peer in peers):
+        return Missing([peer.node for peer in peers if not peer.accepted and not peer.is_spare])
+    replica = engine.replica
+    # A founder without known peers is found by the others, who know that it exists.
+    is_founder = replica.author in replica.entry_store.ledger.links.roots
+    return Missing(is_alone=bool(peers) or not is_founder)
 
 
 def _advertised(

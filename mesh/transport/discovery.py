@@ -8,6 +8,14 @@ error or a hostile response is logged and retried; it never stops the node.
 
 Registration and browsing run concurrently, so that probing for the registration does not delay
 finding a peer, which takes about 1.2 s.
+
+Zeroconf asks only during its first 14 s, which an outage may cover. So the node keeps asking for
+the members that it misses. It asks for them by name, so that the others need not answer.
+
+Source: Cheshire and Krochmal, "Multicast DNS", 2013, sections 5.2 and 8,
+https://www.rfc-editor.org/rfc/rfc6762.
+Differs: the pause between questions stops growing at 30 s instead of an hour, because separated
+members repeat each other's work.
 """
 
 from __future__ import annotations
@@ -16,8 +24,10 @@ import contextlib
 import hashlib
 import ipaddress
 import logging
+import random
+import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -27,7 +37,7 @@ from capability.ids import NodeKey
 from crdt.classes import define, field, frozen
 from mesh.core.effects import Log
 from mesh.core.inputs import MDNS, Address, Found
-from mesh.transport.interfaces import own_addresses
+from mesh.transport.interfaces import bindable_addresses, by_family, one_family_each
 from mesh.transport.tcp import is_loopback
 
 if TYPE_CHECKING:
@@ -56,11 +66,38 @@ RESOLVERS: Final = 4
 RESOLVE_MS_MAX: Final = 3_000
 #: How long a stopping node waits for zeroconf's goodbye, which takes about 0.4 s.
 CLOSE_S_MAX: Final = 2.0
+#: The pause between questions for missing members, which doubles up to the maximum. Guesses.
+ASK_S_MIN: Final = 4.0
+ASK_S_MAX: Final = 30.0
+#: Members asked for at once, which fill one packet. Of more, a random sample is taken.
+QUESTIONS_MAX: Final = 32
+#: A check of the addresses that comes this late means that the machine has slept. A guess.
+ASLEEP_S_MIN: Final = 30.0
+#: DNS record types, and the class "Internet" (RFC 1035 and 2782).
+_PTR, _SRV, _IN = 12, 33, 1
 
 
 def mesh_tag(mesh_id: bytes) -> str:
     """Hash a network's id to a short tag for mDNS, which tells networks apart but hides the id."""
     return hashlib.blake2b(mesh_id, digest_size=8).hexdigest()
+
+
+def record_name(mesh_id: bytes, node_key: NodeKey) -> str:
+    return f"{node_key.hex()[:16]}-{mesh_tag(mesh_id)[:8]}.{SERVICE}"
+
+
+@frozen
+class Missing:
+    """The *members* that a node cannot reach. A node that *is_alone* looks for any member."""
+
+    members: Collection[NodeKey] = ()
+    is_alone: bool = False
+
+    def names(self, mesh_id: bytes) -> set[str]:
+        """Return the mDNS names to ask for."""
+        if self.is_alone:
+            return {SERVICE}
+        return {record_name(mesh_id, member) for member in self.members}
 
 
 @frozen
@@ -85,19 +122,19 @@ class Announcement:
 
     @property
     def name(self) -> str:
-        return f"{self.node_key.hex()[:16]}-{mesh_tag(self.mesh_id)[:8]}.{SERVICE}"
+        return record_name(self.mesh_id, self.node_key)
 
     def interfaces(self, own: Sequence[str]) -> tuple[str, ...]:
         """
         Return the local addresses on which to send mDNS announcements.
 
-        If the node listens only on loopback, only that is used. IPv6 is used only if there is no
-        IPv4, since one family suffices. Addresses that the machine no longer has are omitted.
+        If the node listens only on loopback, only that is used. An interface uses IPv6 only if it
+        has no IPv4, since one family suffices. Addresses that the machine has lost are omitted.
         """
         hosts = [host for host, _ in self.addresses]
         is_loopback_only = bool(hosts) and all(is_loopback(host) for host in hosts)
         usable = [host for host in own if is_loopback(host) is is_loopback_only]
-        return tuple(host for host in usable if ":" not in host) or tuple(usable)
+        return one_family_each(usable)
 
     def info(self, interfaces: Sequence[str]) -> ServiceInfo | None:
         """Return this node's mDNS service record; None if it listens on none of *interfaces*."""
@@ -178,7 +215,8 @@ class Discovery:
     _describe: Callable[[Sequence[str]], Announcement]
     _put: Callable[[Found], Awaitable[None]]
     _log: Callable[[Log], None]
-    _own_addresses: Callable[[], tuple[str, ...]] = own_addresses
+    _own_addresses: Callable[[], tuple[str, ...]] = bindable_addresses
+    _missing: Callable[[], Missing] = lambda: Missing(is_alone=True)
     found: OrderedDict[Address, None] = field(factory=OrderedDict)
     requests: OrderedDict[str, Request] = field(factory=OrderedDict)
     problem: str | None = None
@@ -199,15 +237,15 @@ class Discovery:
                 retry_s = min(retry_s * 2, RETRY_S_MAX)
 
     async def _session(self) -> None:
-        """Announce this node and look for peers by mDNS until the machine's addresses change."""
+        """Announce this node and look for peers until the machine wakes or changes address."""
         own = await trio.to_thread.run_sync(self._own_addresses)
         announcement = self._describe(own)
-        interfaces = announcement.interfaces(own)
+        interfaces = await trio.to_thread.run_sync(announcement.interfaces, own)
         if not interfaces:
             self.problem = "this machine has no network"
             await self._until_changed(own)
             return
-        zeroconf = await trio.to_thread.run_sync(open_on, interfaces)
+        responders = await trio.to_thread.run_sync(_open_families, interfaces)
         self.problem = None
         failures: list[Exception] = []
 
@@ -221,25 +259,44 @@ class Discovery:
 
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(guarded, lambda: self._browse(zeroconf, announcement))
-                nursery.start_soon(
-                    guarded, lambda: _register(zeroconf, announcement.info(interfaces))
-                )
+                for zeroconf in responders:
+                    for task in (
+                        partial(self._browse, zeroconf, announcement),
+                        partial(_register, zeroconf, announcement.info(interfaces)),
+                        partial(self._keep_asking, zeroconf, announcement.mesh_id),
+                    ):
+                        nursery.start_soon(guarded, task)
                 await guarded(lambda: self._until_changed(own))
                 nursery.cancel_scope.cancel()
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
-                await trio.to_thread.run_sync(_close, zeroconf, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(_close, responders, abandon_on_cancel=True)
         if failures:
             raise failures[0]
 
     async def _until_changed(self, own: tuple[str, ...]) -> None:
         while True:
+            # The monotonic clock stops while the machine sleeps.
+            before_s = time.time()
             await trio.sleep(POLL_S)
+            if time.time() - before_s > ASLEEP_S_MIN:
+                return
             now = await trio.to_thread.run_sync(self._own_addresses)
             if now != own:
                 self._log(Log("info", "mdns.addresses_changed", (("addresses", now),)))
                 return
+
+    async def _keep_asking(self, zeroconf: Zeroconf, mesh_id: bytes) -> None:
+        """Ask for the missing members, with a backoff that restarts when another goes missing."""
+        pause_s, asked = ASK_S_MIN, set[str]()
+        while True:
+            await trio.sleep(pause_s)
+            names = self._missing().names(mesh_id)
+            if names:
+                _ask(zeroconf, names)
+            is_repeated = bool(names) and names <= asked
+            pause_s = min(2 * pause_s, ASK_S_MAX) if is_repeated else ASK_S_MIN
+            asked = names
 
     async def _browse(self, zeroconf: Zeroconf, announcement: Announcement) -> None:
         send, receive = trio.open_memory_channel[str](NAMES_WAITING_MAX)
@@ -321,6 +378,30 @@ def open_on(interfaces: Sequence[str]) -> Zeroconf:
     return Zeroconf(interfaces=list(interfaces), ip_version=family)
 
 
+def _open_families(interfaces: Sequence[str]) -> list[Zeroconf]:
+    """Open zeroconf for each address family that works. Not every system has dual-stack sockets."""
+    opened, errors = [], []
+    for hosts in by_family(interfaces):
+        try:
+            opened.append(open_on(hosts))
+        except (OSError, RuntimeError) as error:
+            errors.append(error)
+    if not opened:
+        raise errors[0]
+    return opened
+
+
+def _ask(zeroconf: Zeroconf, names: Collection[str]) -> None:
+    """Send one query without blocking. The browser receives the answers."""
+    from zeroconf import DNSOutgoing, DNSQuestion  # type: ignore[attr-defined]  # noqa: PLC0415
+
+    # It lists no known answers: a member with a new port has its old name, and would stay silent.
+    query = DNSOutgoing(0)
+    for name in random.sample(sorted(names), min(len(names), QUESTIONS_MAX)):
+        query.add_question(DNSQuestion(name, _PTR if name == SERVICE else _SRV, _IN))
+    zeroconf.send(query)
+
+
 def _browser(
     zeroconf: Zeroconf, on_change: Callable[[str], None], on_removal: Callable[[str], None]
 ) -> ServiceBrowser:
@@ -339,10 +420,11 @@ def _details(zeroconf: Zeroconf, name: str) -> ServiceInfo | None:
         return None
 
 
-def _close(zeroconf: Zeroconf) -> None:
+def _close(responders: Sequence[Zeroconf]) -> None:
     # The goodbye fails if the network is gone, but the sockets are still closed.
-    with contextlib.suppress(OSError):
-        zeroconf.close()
+    for zeroconf in responders:
+        with contextlib.suppress(OSError):
+            zeroconf.close()
 
 
 async def _register(zeroconf: Zeroconf, info: ServiceInfo | None) -> None:

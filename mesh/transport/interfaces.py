@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import socket
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
@@ -40,6 +41,41 @@ def own_addresses() -> tuple[str, ...]:
             seen[ip.is_IPv4] += 1
     # The sort is stable, so ties keep the system's order.
     return tuple(dict.fromkeys(host for _, host in sorted(ranked, key=lambda item: item[0])))
+
+
+def bindable_addresses() -> tuple[str, ...]:
+    """Return `own_addresses` without the IPv6 ones that are still being checked for duplicates."""
+    return tuple(host for host in own_addresses() if ":" not in host or _can_bind(host))
+
+
+def _can_bind(host: str) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.bind((host, 0))
+    except OSError:
+        return False
+    return True
+
+
+def one_family_each(hosts: Sequence[str]) -> tuple[str, ...]:
+    """Return the local *hosts* without the IPv6 addresses of interfaces that also have IPv4."""
+    interface_of = {
+        ip.ip if isinstance(ip.ip, str) else ip.ip[0]: adapter.name
+        for adapter in ifaddr.get_adapters()
+        for ip in adapter.ips
+    }
+    with_ipv4 = {interface_of.get(host) for host in hosts if ":" not in host}
+    return tuple(
+        host for host in hosts if ":" not in host or interface_of.get(host) not in with_ipv4
+    )
+
+
+def by_family(hosts: Sequence[str]) -> list[tuple[str, ...]]:
+    """Split *hosts* into IPv4 and IPv6 addresses, beginning with the family of the first."""
+    families: dict[bool, list[str]] = {}
+    for host in hosts:
+        families.setdefault(":" in host, []).append(host)
+    return [tuple(family) for family in families.values()]
 
 
 def _with_default_route() -> frozenset[str]:

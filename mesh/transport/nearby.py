@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from crdt.classes import define, field, frozen
 from mesh.transport.discovery import SERVICE, VERSION, addresses_in, open_on, text_in
-from mesh.transport.interfaces import own_addresses
+from mesh.transport.interfaces import by_family, one_family_each, own_addresses
 from mesh.transport.tcp import is_loopback
 
 if TYPE_CHECKING:
@@ -92,8 +92,10 @@ def browse(own: Sequence[str] | None = None) -> Iterator[Network]:
 
     known = own_addresses() if own is None else tuple(own)
     hosts = tuple(host for host in known if not is_loopback(host)) or tuple(known)
-    # One family suffices, because members announce on IPv4 if they have it.
-    hosts = tuple(host for host in hosts if ":" not in host) or hosts
+    if not hosts:
+        raise OSError("this machine has no network")
+    # Members announce on the best interface's network in this family.
+    hosts = by_family(one_family_each(hosts))[0]
     zeroconf = open_on(hosts)
     network = Network(zeroconf, hosts)
 

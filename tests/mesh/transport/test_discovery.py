@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import socket
+import time
 from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 from attrs import define, field
-from zeroconf import ServiceInfo
+from zeroconf import DNSOutgoing, ServiceInfo
 
 from mesh.core.effects import Log
 from mesh.core.inputs import Address, Found
+from mesh.node import parts
 from mesh.transport import discovery
-from mesh.transport.discovery import SERVICE, Announcement, Discovery, mesh_tag, read
+from mesh.transport.discovery import SERVICE, Announcement, Discovery, Missing, mesh_tag, read
+from tests.mesh.features.members import mesh_of, until
 
 MESH = bytes(range(32))
 
@@ -29,6 +35,7 @@ class Finder:
     found: list[Found] = field(factory=list)
     lines: list[Log] = field(factory=list)
     heard: trio.Event = field(factory=trio.Event)
+    missing: Missing = field(factory=Missing)
 
     def describe(self, own: Sequence[str]) -> Announcement:
         return Announcement(self.mesh_id, self.key, (("127.0.0.1", self.port),))
@@ -38,7 +45,9 @@ class Finder:
         self.heard.set()
 
     def discovery(self) -> Discovery:
-        return Discovery(self.describe, self.put, self.lines.append, lambda: self.own)
+        return Discovery(
+            self.describe, self.put, self.lines.append, lambda: self.own, lambda: self.missing
+        )
 
 
 async def test_two_nodes_of_a_mesh_find_each_other_on_loopback() -> None:
@@ -79,32 +88,80 @@ async def test_failures_are_logged_and_retried_with_backoff(
     assert "No such device" in (running.problem or "")
 
 
-async def test_new_addresses_start_a_new_session(
-    autojump_clock: object, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    opened: list[tuple[str, ...]] = []
+@define
+class Silent:
+    """A zeroconf that gets no answers. It records its sessions, and its queries by time."""
 
-    class Silent:
-        def close(self) -> None:
-            pass
+    opened: list[tuple[str, ...]] = field(factory=list)
+    queries: dict[float, DNSOutgoing] = field(factory=dict)
 
-        def cancel(self) -> None:
-            pass
+    def open(self, interfaces: tuple[str, ...]) -> Silent:
+        self.opened.append(interfaces)
+        return self
 
-        def register_service(self, info: object, **_: object) -> None:
-            pass
+    def send(self, query: DNSOutgoing) -> None:
+        self.queries[trio.current_time()] = query
 
+    def close(self, *_: object, **__: object) -> None:
+        pass
+
+    cancel = register_service = close
+
+
+@pytest.fixture
+def silent(autojump_clock: object, monkeypatch: pytest.MonkeyPatch) -> Silent:
     async def inline(function: object, *args: object, **_: object) -> object:
         await trio.lowlevel.checkpoint()
         return function(*args)
 
-    def open_(interfaces: tuple[str, ...]) -> Silent:
-        opened.append(interfaces)
-        return Silent()
-
-    monkeypatch.setattr(discovery, "open_on", open_)
-    monkeypatch.setattr(discovery, "_browser", lambda *_: Silent())
+    zeroconf = Silent()
+    monkeypatch.setattr(discovery, "open_on", zeroconf.open)
+    monkeypatch.setattr(discovery, "_browser", lambda *_: zeroconf)
     monkeypatch.setattr(trio.to_thread, "run_sync", inline)
+    return zeroconf
+
+
+async def test_a_node_asks_with_backoff_only_while_members_are_missing(
+    autojump_clock: object, silent: Silent, nursery: trio.Nursery
+) -> None:
+    finder = Finder(b"a" * 32, 7001, missing=Missing([b"b" * 32]))
+    nursery.start_soon(finder.discovery().run)
+    await trio.sleep(100)
+    finder.missing = Missing()
+    await trio.sleep(100)
+    assert list(silent.queries) == [4, 8, 16, 32, 62, 92]
+    (question,) = silent.queries[92].questions
+    assert question.name == Announcement(MESH, b"b" * 32, ()).name
+    finder.missing = Missing([bytes([number]) * 32 for number in range(200)])
+    await trio.sleep(discovery.ASK_S_MIN)
+    assert len(silent.queries[202].packets()) == 1
+
+
+async def test_waking_starts_a_new_session(
+    autojump_clock: object, silent: Silent, nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nursery.start_soon(Finder(b"a" * 32, 7001).discovery().run)
+    await trio.sleep(9)
+    woken_s = time.time() + 3_600
+    monkeypatch.setattr(discovery, "time", SimpleNamespace(time=lambda: woken_s))
+    await trio.sleep(10)
+    assert len(silent.opened) == 2
+
+
+async def test_a_node_misses_the_peers_that_it_cannot_reach(tmp_path: Path) -> None:
+    async with mesh_of(tmp_path) as mesh:
+        missing = partial(parts._missing, mesh.anna.node._parts.driver.engine)
+        assert not missing().names(MESH)
+        ben, _ = await mesh.join("ben"), await mesh.join("carl")
+        assert not missing().names(MESH)
+        await mesh.close("ben")
+        await until(lambda: missing() == Missing([ben.node.node_key]))
+        await mesh.close("carl")
+        await until(lambda: missing().is_alone)
+
+
+async def test_new_addresses_start_a_new_session(autojump_clock: object, silent: Silent) -> None:
+    opened = silent.opened
     finder = Finder(b"a" * 32, 7001)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(finder.discovery().run)

@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.full, pytest.mark.netns]
 FINDER = """
 import sys, trio
 from mesh.core.inputs import Found
-from mesh.transport.discovery import Announcement, Discovery
+from mesh.transport.discovery import Announcement, Discovery, Missing
 from mesh.transport.interfaces import reachable_at
 
 async def main():
@@ -31,10 +31,18 @@ async def main():
         done.set()
     done = trio.Event()
     def describe(own):
-        addresses = reachable_at([("0.0.0.0", port)], own)
+        addresses = reachable_at([("0.0.0.0", port), ("::", port)], own)
         return Announcement(bytes(32), bytes([port % 256]) * 32, addresses)
+    started_s = trio.current_time()
+    def missing():
+        if trio.current_time() > started_s + 15:
+            print("zeroconf has stopped asking", file=sys.stderr, flush=True)
+        members = [bytes([int(other) % 256]) * 32 for other in sys.argv[3:]]
+        return Missing(members, is_alone=not members)
+    def log(line):
+        print(line, file=sys.stderr)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(Discovery(describe, put, lambda line: print(line, file=sys.stderr)).run)
+        nursery.start_soon(Discovery(describe, put, log, missing=missing).run)
         with trio.move_on_after(seconds):
             await done.wait()
             await trio.sleep(2)
@@ -108,3 +116,38 @@ def test_address_added_later_is_used_for_discovery(hosts: dict[str, str]) -> Non
     found = [process.communicate(timeout=60) for process in (late, early)]
     assert found[0][0].startswith(f"{hosts[other]} 7002"), found
     assert found[1][0].startswith(f"{hosts[one]} 7001"), found
+
+
+@pytest.mark.parametrize("wanted", [(), ("7002",)], ids=["any member", "by name"])
+def test_machines_that_start_during_an_outage_meet_after_it(
+    hosts: dict[str, str], wanted: tuple[str, ...]
+) -> None:
+    one, other = hosts
+    ip("-n", BRIDGE, "link", "set", one, "nomaster")
+    # The second asks only for an absent machine.
+    with (
+        inside(one, FINDER, "7001", "90", *wanted) as asking,
+        inside(other, FINDER, "7002", "90", "7003") as answering,
+    ):
+        for process in (asking, answering):
+            assert "stopped asking" in process.stderr.readline()
+        ip("-n", BRIDGE, "link", "set", one, "master", "br0")
+        found = asking.stdout.readline()
+        asking.kill()
+        answering.kill()
+    assert found == f"{hosts[other]} 7002\n"
+
+
+def test_a_container_bridge_does_not_end_discovery_on_an_ipv6_network(
+    hosts: dict[str, str],
+) -> None:
+    for number, host in enumerate(hosts, 1):
+        ip("-n", host, "-4", "addr", "flush", "dev", "e0")
+        ip("-n", host, "link", "add", "docker0", "up", "type", "bridge")
+        ip("-n", host, "addr", "add", "172.17.0.1/16", "dev", "docker0")
+        # The kernel checks it for duplicates while the programs start.
+        ip("-n", host, "addr", "add", f"fd78::{number}/64", "dev", "e0")
+    running = [inside(host, FINDER, f"700{number}", "30") for number, host in enumerate(hosts, 1)]
+    found = [process.communicate(timeout=60) for process in running]
+    assert "fd78::2 7002" in found[0][0], found
+    assert "fd78::1 7001" in found[1][0], found
