@@ -282,6 +282,10 @@ def stop_signals(stopping: threading.Event) -> Iterator[list[int]]:
 
     handled = [number for number in _STOP_SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
     previous = {number: signal.signal(number, handle) for number in handled}
+    # A shell's `&` ignores these two. Commands would inherit that, but they inherit no handler.
+    for number in (signal.SIGINT, signal.SIGQUIT):
+        if number not in handled:
+            previous[number] = signal.signal(number, lambda *_: None)
     try:
         yield received
     finally:

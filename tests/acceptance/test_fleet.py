@@ -3,9 +3,11 @@
 import os
 import signal
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
@@ -49,7 +51,7 @@ class Fleet:
         self.keeper.ok("create", name, "--kind", "project")
         return self.keeper.ok("create", name, "--under", f"/{name}")["id"]
 
-    def run(self, name, *options, stop=None):
+    def run(self, name, *options, stop=None, task=COMMAND):
         """Run the script, and return its exit code. *stop* gets its pid and its node's."""
         (folder := self.folder / name).mkdir()
         variables = {k: v for k, v in os.environ.items() if not k.startswith("MESH_")} | {
@@ -59,7 +61,7 @@ class Fleet:
             "MESH_TICKET": self.ticket,
             "STOPPED": "yes" if stop else "",
         }
-        command = ["sh", "../runner.sh", *options, "--", "sh", "-c", COMMAND]
+        command = ["sh", "../runner.sh", *options, "--", "sh", "-c", task]
         with subprocess.Popen(command, cwd=folder, env=variables, start_new_session=True) as script:
             try:
                 deadline_s = time.monotonic() + WAIT_S_MAX
@@ -126,3 +128,17 @@ def test_a_terminated_runner_hands_over_its_log_and_its_task(fleet, stop):
     assert not any(fleet.folder.glob("runner/*/identity.key"))
     assert fleet.keeper.ok("show", task)["status"] == "pending"
     assert "log of job" in fleet.keeper.run("logs", task).stdout
+
+
+@pytest.mark.full
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_a_task_inherits_no_ignored_signal_and_no_process_keeps_the_ticket(fleet):
+    def inspect(script, node):
+        for pid in (script, node):
+            assert fleet.ticket.strip().encode() not in Path(f"/proc/{pid}/environ").read_bytes()
+        os.kill(script, signal.SIGTERM)
+
+    fleet.add("job")
+    fleet.run("runner", stop=inspect, task="grep SigIgn /proc/self/status > ignored" + COMMAND)
+    ignored = int((fleet.folder / "runner/ignored").read_text().split()[1], 16)
+    assert not ignored & (1 << signal.SIGINT - 1 | 1 << signal.SIGQUIT - 1)
