@@ -48,17 +48,27 @@ def grant(data: dict[str, Any]) -> str:
     return f"{done}\n  to let it claim and finish tasks too, add --role worker"
 
 
+def _revoke_heading(data: dict[str, Any]) -> str:
+    name = one_line(data["name"])
+    if data.get("ticket_id"):
+        heading = f"{name}: it will admit no more machines"
+        if data["since"] and not data["machines"]:
+            heading += "\n  --since has no effect without --machines"
+        return heading
+    if data.get("on"):
+        return f"{name} loses only its grant for {one_line(data['on']['title'])}"
+    if data["since"]:
+        return f"{name}: its writes since {data['since']} and its future writes will be rejected"
+    return f"{name}: its future writes will be rejected"
+
+
 def revoke_preview(data: dict[str, Any]) -> str:
     """Render the preview of `mesh revoke`: who loses access, and which writes become invalid."""
-    lines = [f"{one_line(data['name'])}: its future writes will be rejected"]
-    if data.get("on"):
-        title = one_line(data["on"]["title"])
-        lines[0] = f"{one_line(data['name'])} loses only its grant for {title}"
-    elif data["since"]:
-        lines[0] = f"{one_line(data['name'])}: its writes since {data['since']} "
-        lines[0] += "and its future writes will be rejected"
+    lines = [_revoke_heading(data)]
     if others := [member for member in data["out"] if member["node_id"] != data["node_id"]]:
         lines.append(f"  also revoked, because it admitted them: {member_names(others)}")
+    if staying := data.get("staying"):
+        lines.append(f"  admitted with it, and not revoked: {member_names(staying)}")
     if data["entries"]:
         authors = member_names(data["authors"])
         entries = count(data["entries"], "entry", "entries")
@@ -135,12 +145,28 @@ def revoke(data: dict[str, Any]) -> str:
             f", and paused its {listed}" if data["paused"] else f"; workers still take its {listed}"
         )
         text += "" if data["paused"] else " until you run `mesh pause TASK`"
+    if data.get("ticket_id"):
+        text += _ticket_machines(data)
     if unreached := data.get("unreached"):
         text += (
             f"\n  not reached: {member_names(unreached)}\n  until they learn of this, they can "
             "admit machines with the reusable ticket"
         )
         text += "" if data["what"] == "ticket" else ", and those machines can write"
+        if data.get("machines"):
+            text += "\n  run this again once they have reconnected"
+    return text
+
+
+def _ticket_machines(data: dict[str, Any]) -> str:
+    """Render what has become of a revoked reusable ticket's machines, and the next step."""
+    text, command = "", f"mesh revoke {data['ticket_id'][:8]} --machines"
+    if data["out"]:
+        text += f"\n  also revoked: {member_names(data['out'])}"
+    if data["staying"]:
+        where = ", run this on their admitter or the founder" if data["machines"] else ""
+        text += f"\n  still members: {member_names(data['staying'])}"
+        text += f"\n  to revoke them{where}: {command}"
     return text
 
 

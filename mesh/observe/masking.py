@@ -93,13 +93,15 @@ _FORMATS: Final = (
     r"Bearer (?P<secret>[\w.~+/=-]{20,})",
     r"://[^\s/:@]{0,128}:(?P<secret>[^\s/@\"]{3,256})@",
 )
+#: Data keeps these, since a program may hand a ticket to another in a field or an input.
+_TICKET_FORMATS: Final = (r"wnjoin[a-z2-7]{40,}", r"WNJOIN[A-Z2-7]{40,}")
 
 
 class Masker:
     """
     Hides secrets in text: values of secret environment variables, and known token formats.
 
-    A masker *for_data* spares the values that only a variable's name makes suspect.
+    A masker *for_data* spares tickets, and the values that only a variable's name makes suspect.
     """
 
     def __init__(self, environment: Mapping[str, str], *, for_data: bool = False) -> None:
@@ -115,6 +117,7 @@ class Masker:
             with suppress(OSError):
                 plain.update(secret_lines(Path(listed).read_bytes().decode(errors="replace")))
         self._values = {*plain, *(json.dumps(value)[1:-1] for value in plain)}
+        self._formats = _FORMATS if for_data else (*_FORMATS, *_TICKET_FORMATS)
 
     def mask(self, text: str) -> str:
         parts, position = [], 0
@@ -131,7 +134,8 @@ class Masker:
         """
 
         def find(text: str) -> Iterator[tuple[int, int]]:
-            patterns = (*(re.escape(value) for value in self._values if value in text), *_FORMATS)
+            values = (re.escape(value) for value in self._values if value in text)
+            patterns = (*values, *self._formats)
             found = (match for pattern in patterns for match in re.finditer(pattern, text))
             return (match.span(0 if with_context else match.lastgroup or 0) for match in found)
 

@@ -1157,6 +1157,7 @@ class RevokeArgs(TypedDict):
     since: str | None
     on: str | None
     reason: str | None
+    machines: bool
     pause: bool
     dry_run: bool
     yes: bool

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import count
 from typing import Final, TypedDict
@@ -100,9 +100,20 @@ async def revoke_orphans(node: Node) -> None:
     lost = [ticket for ticket in reusable_tickets(ledger) if ticket.has_lost_inviter(ledger)]
     uses = revocable_uses(node, lost, node.now().wall_ms)
     own = tuple(use for use in uses if ledger.links.acts[use].header.author == node.node_key)
-    revoke = partial(Revoke, since_ms=None, reason="its inviter was revoked")
-    for at in range(0, len(own), _REVOKED_AT_ONCE):
-        await node.request(partial(revoke, grants=own[at : at + _REVOKED_AT_ONCE]))
+    await revoke_in_batches(node, own, None, "its inviter was revoked")
+
+
+async def revoke_in_batches(
+    node: Node, grants: Sequence[bytes], since_ms: int | None, reason: str
+) -> list[bytes]:
+    """Revoke any number of *grants* in their order, and return the revocations' ids."""
+    revocations: list[bytes] = []
+    for at in range(0, len(grants), _REVOKED_AT_ONCE):
+        batch = tuple(grants[at : at + _REVOKED_AT_ONCE])
+        ids = await node.request(partial(Revoke, grants=batch, since_ms=since_ms, reason=reason))
+        assert isinstance(ids, tuple)
+        revocations += ids
+    return revocations
 
 
 async def watch_inviters(node: Node) -> None:

@@ -12,16 +12,28 @@ from attrs import evolve
 from capability.bodies import MEMBER
 from capability.ids import NodeKey, WorknodeId
 from capability.verifier import data_of
+from crdt.classes import frozen
 from mesh.core.errors import Denied, Precondition, UsageError
-from mesh.core.inputs import Adopt, Revoke
-from mesh.features.access.reusable_tickets import other_admitters, revocable_uses, unreached
+from mesh.core.inputs import Adopt
+from mesh.features.access.reusable_tickets import (
+    other_admitters,
+    revocable_uses,
+    revoke_in_batches,
+    unreached,
+)
+from mesh.features.access.ticket_machines import machine_grants, members_from
 from mesh.features.agents.principals import Target, issuer_names, member_refs, node_of, target_of
 from mesh.operations.args import AdoptArgs, RevokeArgs
 from mesh.operations.context import Context
 from mesh.operations.local_time import LocalZone
 from mesh.replica.authority.adopt import adoptable_entries, may_adopt
-from mesh.replica.authority.reusable import reusable_tickets
-from mesh.replica.authority.revoke import RevocationPlan, plan_revocation, revocable
+from mesh.replica.authority.reusable import Reusable, reusable_tickets
+from mesh.replica.authority.revoke import (
+    RevocationPlan,
+    delegated_grants,
+    plan_revocation,
+    revocable,
+)
 from mesh.replica.replica import Replica
 from mesh.worknode.dates import parse_instant
 from mesh.worknode.names import WorknodeRef, reference, title_of
@@ -72,9 +84,15 @@ class RevokeResult(Impact):
     what: str
     name: str
     node_id: str | None
+    #: Only a reusable ticket has one.
+    ticket_id: str | None
+    #: Whether `--machines` was given.
+    machines: bool
     on: Scope | None
     since: str | None
     out: list[MemberRef]
+    #: The machines that the reusable ticket has admitted, and that keep their access.
+    staying: list[MemberRef]
     remains: str | None
     outdated: list[MemberRef]
     #: The members that may admit with an affected reusable ticket, and have not confirmed this.
@@ -94,43 +112,45 @@ class AdoptResult(MemberRef, Impact):
     adoption: str | None
 
 
+@frozen
+class _Selection:
+    """
+    What one `mesh revoke` covers.
+
+    Attributes:
+        grants: The grants to revoke, those of the target first.
+        unrevocable: The target's grants that this node may not revoke.
+        ticket: The target, if it is a reusable ticket.
+        ended_tickets: The reusable tickets that admit no machine afterwards.
+    """
+
+    grants: list[bytes]
+    unrevocable: list[bytes]
+    ticket: Reusable | None
+    ended_tickets: list[Reusable]
+
+
 async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
     await context.node.settled()
-    replica = context.node.replica
+    node, replica = context.node, context.node.replica
     target = target_of(context, args["who"])
     scope = resolve(replica, args["on"]) if args["on"] else None
     if scope is not None:
         target = _scoped_to(replica, target, scope)
-    now = context.node.now()
-    since_ms = parse_since(args["since"], now.wall_ms)
-    revocable_grants = {
-        leaf: revocable(replica.writer, leaf, target.node, now) for leaf in target.grants
-    }
-    grants = [grant for leaves in revocable_grants.values() for grant in leaves]
-    if not grants:
-        raise Denied(
-            f"this node may not revoke the permissions of {target.name}: it did not grant them, "
-            "directly or through nodes that it invited",
-            hint=f"ask {issuer_names(context, target.grants)} to revoke it",
-        )
-    plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in grants]
-    revoked = {grant for plan in plans for grant in plan.grants}
-    tickets = [one for one in reusable_tickets(replica.entry_store.ledger) if one.act.id in revoked]
-    orphaned = [ticket for ticket in tickets if ticket.act.id not in grants]
-    for use in revocable_uses(context.node, orphaned, since_ms or now.wall_ms):
-        if use not in revoked:
-            grants.append(use)
-            plans.append(plan_revocation(replica.entry_store, use, since_ms))
-    unrevocable = [
-        grant for grant, leaves in revocable_grants.items() if not leaves and scope is None
-    ]
+    since_ms = parse_since(args["since"], node.now().wall_ms)
+    selection = _select(context, target, since_ms, with_machines=args["machines"])
+    plans = [plan_revocation(replica.entry_store, grant, since_ms) for grant in selection.grants]
+    unrevocable = selection.unrevocable if scope is None else []
     result: RevokeResult = {
         "what": target.what,
         "name": target.name,
         "node_id": target.node.hex() if target.node is not None else None,
+        "ticket_id": selection.ticket.act.id.hex() if selection.ticket else None,
+        "machines": args["machines"],
         "on": None if scope is None else {"id": id_text(scope), "title": title_of(replica, scope)},
         "since": None if since_ms is None else iso(since_ms),
         "out": _removed_members(context, plans),
+        "staying": [],
         "remains": issuer_names(context, unrevocable) if unrevocable else None,
         **await impact_of(context, sorted({n for plan in plans for n in plan.lost})),
         "outdated": _outdated(context),
@@ -139,14 +159,57 @@ async def revoke(context: Context, args: RevokeArgs) -> RevokeResult:
         "revocations": [],
     }
     if args["yes"] and not args["dry_run"]:
-        entry_ids = await context.node.request(
-            lambda number: Revoke(number, tuple(grants), since_ms, args["reason"] or "")
-        )
-        assert isinstance(entry_ids, tuple)
+        reason = args["reason"] or ""
+        entry_ids = await revoke_in_batches(node, selection.grants, since_ms, reason)
+        admitters = other_admitters(node, selection.ended_tickets)
+        result["unreached"] = member_refs(context, await unreached(node, admitters))
+        if selection.ticket and args["machines"]:
+            # The admitters kept admitting until the revocation reached them.
+            late = machine_grants(node, selection.ticket, None)
+            plans += [plan_revocation(node.replica.entry_store, it, since_ms) for it in late]
+            entry_ids += await revoke_in_batches(node, late, since_ms, reason)
+            result["out"] = _removed_members(context, plans)
         result |= {"done": True, "revocations": [entry_id.hex() for entry_id in entry_ids]}
-        admitters = other_admitters(context.node, tickets)
-        result["unreached"] = member_refs(context, await unreached(context.node, admitters))
+    if selection.ticket:
+        removed = {bytes.fromhex(member["node_id"]) for member in result["out"]}
+        machines = members_from(node, selection.ticket)
+        result["staying"] = member_refs(context, machines.difference(removed))
     return result
+
+
+def _select(
+    context: Context, target: Target, since_ms: int | None, *, with_machines: bool
+) -> _Selection:
+    node, replica, now = context.node, context.node.replica, context.node.now()
+    ledger, ticket = replica.entry_store.ledger, None
+    if target.what == "ticket":
+        ticket = Reusable.of(ledger.links.acts[target.grants[0]])
+    elif with_machines:
+        raise UsageError(
+            f"--machines needs a ticket, but got the {target.what} {target.name}",
+            hint="omit --machines, or use a ticket's id from `mesh status`",
+        )
+    machines = []
+    if ticket and with_machines:
+        machines = machine_grants(node, ticket, since_ms)
+        if ledger.cuts_of(ticket.act.id):
+            # An admitter may revoke its machines, even if it may not revoke the ticket.
+            return _Selection(machines, [], ticket, [ticket])
+    by_leaf = {leaf: revocable(replica.writer, leaf, target.node, now) for leaf in target.grants}
+    grants = [grant for leaves in by_leaf.values() for grant in leaves]
+    if not grants:
+        raise Denied(
+            f"this node may not revoke the permissions of {target.name}: it did not grant them, "
+            "directly or through nodes that it invited",
+            hint=f"ask {issuer_names(context, target.grants)} to revoke it",
+        )
+    revoked = {act.id for grant in grants for act in delegated_grants(replica.entry_store, grant)}
+    ended = [one for one in reusable_tickets(ledger) if one.act.id in revoked]
+    orphaned = [one for one in ended if one.act.id not in grants]
+    machines += revocable_uses(node, orphaned, since_ms or now.wall_ms)
+    grants += [grant for grant in machines if grant not in revoked]
+    unrevocable = [leaf for leaf, leaves in by_leaf.items() if not leaves]
+    return _Selection(grants, unrevocable, ticket, ended)
 
 
 async def adopt(context: Context, args: AdoptArgs) -> AdoptResult:

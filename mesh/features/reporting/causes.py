@@ -19,6 +19,7 @@ from mesh.features.landing.target_state import Finding, TargetState, target_stat
 from mesh.features.landing.unpublished import unpublished
 from mesh.features.landing.waits import PULL_REQUEST, troubled
 from mesh.features.reporting.incidents import incidents
+from mesh.features.reporting.late_machines import late_machines
 from mesh.features.reporting.reused_tickets import reused_tickets
 from mesh.features.reporting.setup_needed import setup_needed
 from mesh.features.reporting.survey import Survey
@@ -112,6 +113,7 @@ async def causes(
     groups.add_all(waits.workers)
     groups.add_all(setup_needed(context))
     groups.add_all(reused_tickets(context))
+    groups.add_all(late_machines(context))
     if survey:
         groups.add_all(await open_alerts(context, root))
     groups.add_all(found for at, found in waits.budgets.items() if is_inside(at))

@@ -43,6 +43,12 @@ _REVOKE: Final = Operation(
             "reason", bytes_max=_REASON_BYTES_MAX, help="The reason, visible to every member."
         ),
         Argument(
+            "machines",
+            "flag",
+            default=False,
+            help="Also revoke the machines that a reusable ticket admitted, except this one.",
+        ),
+        Argument(
             "pause", "flag", default=False, help="Pause the open tasks whose instructions it wrote."
         ),
         Argument(
@@ -57,7 +63,7 @@ _REVOKE: Final = Operation(
     "has already received remain valid unless you use --since; any others are rejected by every "
     "node, whatever their timestamps. Members that a revoked node admitted are revoked too.",
     answer="`what, name, node_id, on, since, out, entries, authors, worknodes, named, remains, "
-    "outdated, unreached, done, revocations`",
+    "outdated, unreached, ticket_id, machines, staying, done, revocations`",
     needs="REVOKE, or having issued the grant, directly or through other members",
     errors=(
         (2, "there is no terminal and --yes is missing"),

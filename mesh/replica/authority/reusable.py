@@ -129,13 +129,15 @@ def reusable_tickets(ledger: Ledger) -> list[Reusable]:
     return list(filter(None, map(Reusable.of, ledger.links.acts.values())))
 
 
-def exchanged_for(ledger: Ledger, tickets: Iterable[Reusable]) -> Iterator[AuthorityEntry]:
-    """Yield the grants of the unrevoked ordinary tickets that were issued for *tickets*."""
+def exchanged_for(
+    ledger: Ledger, tickets: Iterable[Reusable], *, with_revoked: bool = False
+) -> Iterator[AuthorityEntry]:
+    """Yield the grants of the ordinary tickets that were issued for *tickets*."""
     ids = {ticket.act.id[:_ID_BYTES].hex() for ticket in tickets}
     for act in ledger.links.acts.values() if ids else ():
         if act.grant is not None and act.grant.akind == JOIN and act.counts:
             named = _RECORD_IN_LABEL.search(act.grant.label)
-            if named and named[1] in ids and not ledger.cuts_of(act.id):
+            if named and named[1] in ids and (with_revoked or not ledger.cuts_of(act.id)):
                 yield act
 
 

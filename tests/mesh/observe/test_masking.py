@@ -22,6 +22,8 @@ SHAPES = [
     "xoxb-" + "1" * 20,
     ".".join(["eyJ" + "a" * 10] * 3),
     KEY_BLOCK,
+    "wnjoin" + "a2" * 40,
+    "WNJOIN" + "A2" * 40,
 ]
 MASKER = Masker({"DEMO_API_KEY": VALUE})
 
