@@ -24,6 +24,7 @@ from mesh.swarm.regions import still_idle
 from mesh.swarm.selection import PROPAGATION_S, propagation_s
 from mesh.swarm.shares import weight
 from mesh.worknode.backlog import Backlog
+from mesh.worknode.task_state import Step
 
 #: Idle workers wake within this time of hearing of a new task.
 _WAKE_S: Final = 0.1
@@ -36,6 +37,8 @@ class _HeadStart:
     began_ms: int
     #: The nodes that had reported idle agents then, and rank ahead of this one.
     ahead: frozenset[NodeKey]
+    #: The claim of an unresponsive node, if the task is to be taken over.
+    holder: Step | None
 
 
 @define
@@ -48,7 +51,7 @@ class HeadStarts:
         """Drop the tasks that have been claimed, so that one which returns is dealt again."""
         for task, head_start in list(self._by_task.items()):
             row = backlog.indexed_row(task)
-            is_taken = row is None or row.holder is not None or not row.is_open
+            is_taken = row is None or row.holder != head_start.holder or not row.is_open
             if is_taken or now.mono_ms - head_start.began_ms > _KEPT_MS:
                 del self._by_task[task]
 
@@ -70,7 +73,7 @@ class HeadStarts:
                 ahead = _ahead(beats.signer.public, reports, task, backlog.region(task))
                 if not ahead:
                     return task, 0.0
-                self._by_task[task] = _HeadStart(now.mono_ms, ahead)
+                self._by_task[task] = _HeadStart(now.mono_ms, ahead, backlog.current_claim(task))
             head_start = self._by_task[task]
             length_s = _length_s(
                 idle=len(head_start.ahead & idle),

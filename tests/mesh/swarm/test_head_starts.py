@@ -67,6 +67,19 @@ def test_a_released_task_is_dealt_again():
     assert look() == first
 
 
+def test_the_head_start_for_a_takeover_ends():
+    scene, hosts = idle_mesh()
+    scene.claim(hosts[0], scene.tasks[0])
+    scene.run(1)
+    hosts[0].die()
+    scene.run(75)
+    look = looker(hosts[-1], scene.tasks[0])
+    task, pause_s = look()
+    assert task is None
+    scene.run(pause_s)
+    assert look() == (scene.tasks[0], 0)
+
+
 def test_nodes_of_another_region_get_no_head_start():
     scene, hosts = idle_mesh(("asia", "eu", "eu", "eu"))
     task = scene.tasks[0]
