@@ -19,6 +19,10 @@ SLICE_S: Final = 0.002
 QUIET_S: Final = 0.02
 #: Work that can be deferred waits this long for each slice while the node is overloaded.
 DEFERRED_S: Final = 0.5
+#: Work that is out of patience runs for this part of the time that it has just waited, up to a
+#: limit. That gives it a third of a saturated node; the index needs about a fifth.
+_OVERDUE_SHARE: Final = 0.5
+OVERDUE_SLICE_S_MAX: Final = 0.05
 
 
 @define
@@ -29,8 +33,8 @@ class TimeSlices:
     Attributes:
         is_background: Whether it is background work, which gives way to calls and peers.
         is_deferrable: Whether it also all but stops while the node is overloaded.
-        patience_s: For how long background work gives way. A node that is never idle leaves it a
-            tenth of the time, which is too little for work that grows with the node's load.
+        patience_s: For how long background work gives way. After that it takes a share of the time,
+            even under overload, as work that grows with the node's load must.
     """
 
     node: Node
@@ -39,20 +43,25 @@ class TimeSlices:
     patience_s: float = inf
     _created_s: float = field(factory=perf_counter)
     _began_s: float = field(factory=perf_counter)
+    _earned_s: float = 0.0
 
     async def next(self) -> None:
         """Yield to other trio tasks if the current time slice is used up. Call this often."""
-        if perf_counter() - self._began_s < SLICE_S:
+        ended_s = perf_counter()
+        if ended_s - self._began_s < max(SLICE_S, self._earned_s):
             return
-        if self.is_deferrable and self.node.is_overloaded:
+        is_patient = ended_s - self._created_s < self.patience_s
+        if is_patient and self.is_deferrable and self.node.is_overloaded:
             await trio.sleep(DEFERRED_S)
-        if self.is_background and perf_counter() - self._created_s < self.patience_s:
+        if is_patient and self.is_background:
             await trio.sleep(max(0.0, self.node.busy_s + QUIET_S - perf_counter()))
         await trio.lowlevel.checkpoint()
         if self.is_background:
             # Computing during a commit would keep the interpreter's lock from the commit thread.
             await self.node.settled()
         self._began_s = perf_counter()
+        if not is_patient:
+            self._earned_s = min(_OVERDUE_SHARE * (self._began_s - ended_s), OVERDUE_SLICE_S_MAX)
 
 
 async def refresh_backlog(node: Node, slices: TimeSlices) -> None:

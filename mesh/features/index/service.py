@@ -562,6 +562,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     index.is_maintained, index.is_followed = not only_if_used, True
 
     async def step() -> float | None:
+        began_s = trio.current_time()
         with suppress(IndexReset):
             if node.replica.entry_store.is_behind:
                 index.purge()
@@ -571,7 +572,9 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
                 if index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
                     await index.refresh(slices(), rounds=1)
-            return None
+            took_s = trio.current_time() - began_s
+            # A full pause after a long pass would make the next one longer still.
+            return max(0.0, PERIOD_S - took_s) if took_s > PATIENCE_S else None
         return PERIOD_S
 
     await poll(node, "index", step, PERIOD_S, quiet_s=_QUIET_S)

@@ -30,3 +30,21 @@ async def test_work_that_is_out_of_patience_waits_for_no_idle_time(
     for _ in range(100):
         await slices.next()
     assert (autojump_clock.current_time() > 0) == waits
+
+
+async def test_work_that_is_out_of_patience_gets_a_third_of_an_overloaded_node(
+    autojump_clock, monkeypatch
+):
+    class Overloaded(NeverIdle):
+        is_overloaded = True
+
+        async def settled(self):
+            await trio.sleep(0.05)
+
+    slices = TimeSlices(Overloaded(), is_background=True, is_deferrable=True, patience_s=0)
+    began_s = perf_counter()
+    monkeypatch.setattr(timeslice, "perf_counter", lambda: began_s + trio.current_time())
+    for _ in range(1_000):
+        autojump_clock.jump(0.001)
+        await slices.next()
+    assert trio.current_time() == pytest.approx(3, rel=0.1)
