@@ -30,6 +30,7 @@ from mesh.worknode.store import PROGRESS
 from simulations.agents import LEASE_MS
 from simulations.checkers.fresh_progress import REPORT_S, FreshProgress
 from simulations.checkers.idle_agents import NoIdleAgents
+from simulations.checkers.stale_claims import is_catching_up
 from simulations.checkers.starts import FewLostClaims, SharesKept, StartedOnce
 from simulations.delegation import DelegationLoad, may_claim
 from simulations.homes import swarm_of
@@ -174,7 +175,7 @@ class WorkSharingLoad(Watcher):
         host = agent.host
         if self.is_stopped or generation != agent.generation:
             return
-        if not host.is_up or host.is_paused:
+        if not host.is_up or host.is_paused or is_catching_up(host):
             self._go_idle(agent, POLL_S)
             return
         backlog, waiting, now = self.backlog(host), self._waiting[host.number], host.now

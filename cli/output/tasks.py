@@ -102,7 +102,9 @@ def done(data: dict[str, Any]) -> str:
         lines.append(
             f"  {one_line(data['result']['by'])} completed it first; your result is kept too"
         )
-    if "next" in data:
+    if "next_waits" in data:
+        lines.append(f"{one_line(data['next_waits'])}; ask again: mesh ready --claim")
+    elif "next" in data:
         lines.append("nothing more is ready" if data["next"] is None else claim(data["next"]))
     return "\n".join(lines)
 

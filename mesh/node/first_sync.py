@@ -1,4 +1,9 @@
-"""The wait after a start, which keeps a node from handing out tasks that ended while it was off."""
+"""
+The wait that keeps a node from handing out tasks that ended while it was away.
+
+It lasts while a peer is sending what this node has missed (`mesh.gossip.catch_up`). After a start,
+it also gives the first peer a moment to connect.
+"""
 
 from __future__ import annotations
 
@@ -7,40 +12,71 @@ from typing import Final
 import trio
 
 from crdt.classes import define
+from mesh.core.errors import Unavailable
 from mesh.node.node import Node
 
-#: How long a peer may take to connect, and to send what this node has missed. Guesses.
+#: How long a peer may take to connect after a start. A guess.
 CONTACT_S_MAX: Final = 3.0
-CATCH_UP_S_MAX: Final = 10.0
-#: By then a node has had every chance, even if its program has blocked it for a while.
+#: How long one call waits: longer than for a silent peer, and less than its client waits for it.
+CALL_WAIT_S_MAX: Final = 25.0
+#: By then a peer has had every chance to connect, even if a program has blocked the node a while.
 _START_MS: Final = 60_000
-_POLL_S: Final = 0.02
+_POLL_S_MIN: Final = 0.005
+_POLL_S_MAX: Final = 0.2
+
+REASON: Final = "this node hands out no tasks until it has caught up with its peers"
+
+
+class CatchingUp(Unavailable):
+    """No task can be handed out yet, which says nothing about whether any are left."""
 
 
 @define
-class _FirstSync:
+class _FirstContact:
     is_over: bool = False
-    #: When the first caller began to wait. Later callers share its time limits.
+    #: When the first caller began to wait. Later callers share its time limit.
     began_s: float | None = None
 
 
 def is_catching_up(node: Node) -> bool:
-    """Whether a node that has just started can expect news from a peer. Once false, it stays so."""
-    state = node.services.get(_FirstSync)
-    if not state.is_over:
-        syncs = node.link_syncs()
-        is_pending = not all(one.has_caught_up for one in syncs) if syncs else node.expects_peer()
-        state.is_over = not is_pending or node.now().mono_ms > node.began_ms + _START_MS
-    return not state.is_over
+    """Whether claims must wait for news from a peer."""
+    return bool(node.catch_ups.awaited(node.now().mono_ms)) or _awaits_contact(node)
 
 
-async def catch_up(node: Node, timeout_s: float = CATCH_UP_S_MAX) -> None:
-    """Wait while the node `is_catching_up`. Without a peer, that ends after `CONTACT_S_MAX`."""
-    state = node.services.get(_FirstSync)
+def missing_entries(node: Node) -> int:
+    """Count the entries that claims are known to wait for, going by the peer that has the most."""
+    awaited = node.catch_ups.awaited(node.now().mono_ms)
+    return max(map(node.catch_ups.missing, awaited), default=0)
+
+
+def _awaits_contact(node: Node) -> bool:
+    contact = node.services.get(_FirstContact)
+    if not contact.is_over:
+        waited_s = 0.0 if contact.began_s is None else trio.current_time() - contact.began_s
+        is_late = waited_s >= CONTACT_S_MAX or node.now().mono_ms > node.began_ms + _START_MS
+        contact.is_over = is_late or bool(node.link_syncs()) or not node.expects_peer()
+    return not contact.is_over
+
+
+async def catch_up(node: Node, timeout_s: float) -> bool:
+    """Wait up to *timeout_s* while the node `is_catching_up`, and return whether that has ended."""
+    contact, began_s, pause_s = node.services.get(_FirstContact), trio.current_time(), _POLL_S_MIN
+    if contact.began_s is None:
+        contact.began_s = began_s
     while is_catching_up(node):
-        if state.began_s is None:
-            state.began_s = trio.current_time()
-        await trio.sleep(_POLL_S)
-        limit_s = timeout_s if node.link_syncs() else min(timeout_s, CONTACT_S_MAX)
-        state.is_over |= trio.current_time() >= state.began_s + limit_s
+        if trio.current_time() >= began_s + timeout_s:
+            return False
+        await trio.sleep(pause_s)
+        pause_s = min(2 * pause_s, _POLL_S_MAX)
         await node.settled()
+    return True
+
+
+async def require_caught_up(node: Node, *, may_wait: bool = True) -> None:
+    """Raise CatchingUp unless the node may hand out tasks, now or within `CALL_WAIT_S_MAX`."""
+    if not await catch_up(node, CALL_WAIT_S_MAX if may_wait else 0):
+        missing = missing_entries(node)
+        raise CatchingUp(
+            f"{REASON} (entries to come: {missing:,})" if missing else REASON,
+            hint="wait for that, and try again: mesh sync --wait",
+        )

@@ -41,6 +41,7 @@ from mesh.core.limits import BEAT_MS, BEAT_MS_MAX, BEAT_MS_MIN
 from mesh.core.regions import region_name
 from mesh.core.timing import Timing
 from mesh.core.writes import Write
+from mesh.gossip.catch_up import CatchUps
 from mesh.gossip.messages import Hello
 from mesh.gossip.session import LinkSync
 from mesh.gossip.targets import PeerView
@@ -243,6 +244,11 @@ class Node:
     def link_syncs(self) -> Sequence[LinkSync]:
         """Return how far this node has compared its log with that of each connected peer."""
         return self._parts.driver.engine.reconcile.status()
+
+    @property
+    def catch_ups(self) -> CatchUps:
+        """What this node still lacks of the logs that its peers had when they connected."""
+        return self._parts.driver.engine.reconcile.catch_ups
 
     def expects_peer(self) -> bool:
         """Whether a peer may be about to connect: there is one, and the search has not failed."""

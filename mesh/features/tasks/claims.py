@@ -62,7 +62,13 @@ from mesh.features.tasks.ready import (
 )
 from mesh.features.tasks.stacking import may_stack, stackable
 from mesh.features.voting.voters import claim_writes, voter_names
-from mesh.node.first_sync import catch_up
+from mesh.node.first_sync import (
+    REASON,
+    CatchingUp,
+    is_catching_up,
+    missing_entries,
+    require_caught_up,
+)
 from mesh.operations.args import (
     ClaimArgs,
     ReadyArgs,
@@ -110,7 +116,16 @@ async def ready(
     task_filter = evolve(TaskFilter.of(args), accept=filter_of(context, args))
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
-        return await claim_best(context, task_filter, options, will_retry=args["waits"])
+        try:
+            return await claim_best(context, task_filter, options, will_retry=args["waits"])
+        except CatchingUp:
+            if not args["waits"]:
+                raise
+            # A polling loop would end at an error. It asks `backlog` whether work remains.
+            context.warn(REASON)
+            return None
+    if missing_entries(context.node):
+        context.warn(REASON)
     if args["brief"] and not args["explain"]:
         return brief(context, list(offered(context, task_filter)), args["limit"])
     return await (explain if args["explain"] else list_ready)(context, task_filter, args["limit"])
@@ -123,6 +138,7 @@ async def claim_best(
     *,
     will_retry: bool = False,
     is_stealing: bool = False,
+    may_wait: bool = True,
     on_selected: Callable[[WorknodeId], None] | None = None,
     on_head_start: Callable[[float], None] | None = None,
 ) -> WorkView | None:
@@ -132,9 +148,12 @@ async def claim_best(
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
     tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
     while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
+
+    Raises:
+        CatchingUp: The node lacks what it has missed, even after a wait if *may_wait*.
     """
     node, session = context.node, context.session
-    await catch_up(node)
+    await require_caught_up(node, may_wait=may_wait)
     if not has_anywhere(context, CLAIM) and not node.beats.region:
         raise Denied(
             "you may not claim tasks",
@@ -147,6 +166,7 @@ async def claim_best(
     choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
+        await require_caught_up(node, may_wait=may_wait)
         task, pause = _select(context, task_filter, choose, will_retry=will_retry)
         if task is None:
             now_ms = node.now().mono_ms
@@ -169,7 +189,7 @@ async def claim_best(
 async def _claim_selected(
     context: Context, task: WorknodeId, pause_s: float, options: ClaimOptions, stack: str | None
 ) -> bool:
-    """Claim a task and have that confirmed; False if a budget or rate has no room any more."""
+    """Claim a task and have that confirmed; False if a limit or a catch-up now prevents it."""
     node, promised = context.node, context.node.tasks.promised
     async with AsyncExitStack() as until_confirmed:
         promised.add(task)
@@ -179,7 +199,7 @@ async def _claim_selected(
                 await node.settled()
             await until_confirmed.enter_async_context(paced(node, task))
             _reject_manually_started(context, task)
-            if _limit_error(context, task) is not None:
+            if is_catching_up(node) or _limit_error(context, task) is not None:
                 return False
             await _claim(context, task, options, stack)
         finally:
@@ -268,13 +288,23 @@ async def steal(context: Context, args: StealArgs) -> WorkView | OptIn | None:
 
 
 async def claim(context: Context, args: ClaimArgs) -> WorkView:
-    await catch_up(context.node)
+    if is_catching_up(context.node) and not _holds(context, args["node"]):
+        await require_caught_up(context.node)
     task_id = resolve(context.node.replica, args["node"])
     _reject_manually_started(context, task_id)
     if error := _limit_error(context, task_id):
         raise error
     await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
     return work_view(context, task_id)
+
+
+def _holds(context: Context, name: str) -> bool:
+    replica = context.node.replica
+    try:
+        holder = replica.store.task_state(resolve(replica, name)).holder
+    except MeshError:  # The task may be yet to arrive.
+        return False
+    return holder is not None and Caller.of(context).has_made(replica, holder)
 
 
 def lease_ms(context: Context, offline: str | None) -> int:

@@ -42,6 +42,7 @@ from mesh.features.tasks.review import (
     override_writes,
 )
 from mesh.features.tasks.stacking import layers_of
+from mesh.node.first_sync import CatchingUp
 from mesh.operations.args import (
     DoneArgs,
     FailArgs,
@@ -65,6 +66,7 @@ _NOTE_CHARACTERS_MAX: Final = 4_000
 class _FollowUp(TypedDict, total=False):
     checked_by: WorknodeRef
     next: WorkView | None
+    next_waits: str
 
 
 class DoneResult(WorkView, _FollowUp):
@@ -72,7 +74,7 @@ class DoneResult(WorkView, _FollowUp):
     The response of `mesh done`: the task that was completed or submitted for review.
 
     `checked_by` is the subtask that will validate the work, if any, and `next` is the task that
-    `--claim-next` claimed.
+    `--claim-next` claimed. `next_waits` says why none could be claimed yet.
     """
 
 
@@ -112,9 +114,17 @@ async def done(context: Context, args: DoneArgs) -> DoneResult:
             follow_up["checked_by"] = reference(context.node.replica, check)
     task = work_view(context, task_id)
     if args["claim_next"]:
-        options = ClaimOptions(offline=args["offline"])
-        follow_up["next"] = await claim_best(context, TaskFilter.of(args), options)
+        follow_up |= await _claim_next(context, args)
     return {**task, **follow_up}
+
+
+async def _claim_next(context: Context, args: DoneArgs) -> _FollowUp:
+    options = ClaimOptions(offline=args["offline"])
+    try:
+        return {"next": await claim_best(context, TaskFilter.of(args), options)}
+    except CatchingUp as error:
+        # The result is stored, so the call must not fail.
+        return {"next": None, "next_waits": error.message}
 
 
 async def _checked_change(context: Context, task_id: WorknodeId, args: DoneArgs) -> Submitted:

@@ -26,6 +26,7 @@ from mesh.features.tasks.breakdown import is_settling
 from mesh.features.tasks.eligibility import ALL_TASKS, Eligibility, TaskFilter, over_budget
 from mesh.features.tasks.outside_project import warn_of_outsiders
 from mesh.features.tasks.pacing import ReachedRates
+from mesh.node.first_sync import REASON, missing_entries
 from mesh.operations.args import BacklogArgs
 from mesh.operations.context import Context
 from mesh.swarm.offers import Offers
@@ -125,7 +126,12 @@ async def backlog_counts(context: Context, args: BacklogArgs) -> BacklogCounts:
     """Count the unfinished tasks that match the caller's filter, by state such as ready."""
     task_filter = TaskFilter.of(args)
     warn_if_unable_to_validate(context, task_filter)
-    return count(context, task_filter)
+    counts = count(context, task_filter)
+    if missing_entries(context.node):
+        # Workers, also released ones, end when nothing is ready, claimed or deferred.
+        counts["later"] = max(counts["later"], 1)
+        context.warn(REASON)
+    return counts
 
 
 def warn_if_unable_to_validate(context: Context, task_filter: TaskFilter) -> None:

@@ -39,7 +39,7 @@ from mesh.features.tasks.ready import count, offered
 from mesh.features.tasks.run_stops import Jobs, stop_reason
 from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
-from mesh.node.first_sync import is_catching_up
+from mesh.node.first_sync import REASON, CatchingUp, catch_up, is_catching_up
 from mesh.node.subscriptions import Subscription
 from mesh.operations.args import (
     WorkerClaimArgs,
@@ -64,6 +64,8 @@ _FOLLOWER_POLL_S: Final = 10.0
 #: Events within this time are handled together. The delay is random, so that a node that hears of
 #: another's claim in time can spare its own.
 _DEBOUNCE_S_MAX: Final = 0.1
+#: A request that has waited this long for a catch-up returns, so that its worker shows the reason.
+_CATCH_UP_S: Final = 10.0
 #: A task that could not be claimed, for lack of a quorum or a permission, is passed over this long.
 SKIP_S: Final = 30.0
 #: A command counts as running for this long after its worker last asked about the claim.
@@ -155,6 +157,7 @@ class _Waiter:
     _turn: ExitStack = field(factory=ExitStack)
     _events: Subscription | None = None
     _has_news: bool = False
+    _is_recalled: bool = False
     _sleep: trio.CancelScope = field(factory=trio.CancelScope)
     _selected: list[WorknodeId] = field(factory=list)
 
@@ -169,7 +172,7 @@ class _Waiter:
         self.queue.waiters.add(self)
         self.keeps_looking = self.deadline_s > trio.current_time()
         try:
-            while (claimed := await self.claim(task_filter)) is None:
+            while (claimed := await self._claim_once_caught_up(task_filter)) is None:
                 if self.args["until_empty"] and _is_empty(self.context, task_filter):
                     return {"task": None, "empty": True}
                 await self._wait(line)
@@ -180,13 +183,25 @@ class _Waiter:
             self.queue.waiters.discard(self)
         return claimed
 
+    async def _claim_once_caught_up(self, task_filter: TaskFilter) -> WorkerClaim | None:
+        """Like `claim`, but wait a while for what the node has missed, or else end the request."""
+        while not self._is_recalled:
+            with suppress(CatchingUp):
+                return await self.claim(task_filter)
+            self._sleep = trio.CancelScope()
+            with self._sleep:
+                if not self._is_recalled and not await catch_up(self.context.node, _CATCH_UP_S):
+                    self.context.warn(REASON)
+                    break
+        return {"task": None, "empty": False}
+
     def recall(self) -> None:
         """
         End this idle worker's wait to be given a task.
 
         If a task is already being claimed for it, the worker still receives that task.
         """
-        self.deadline_s = trio.current_time()
+        self.deadline_s, self._is_recalled = trio.current_time(), True
         self._sleep.cancel()
 
     async def claim(self, task_filter: TaskFilter) -> WorkerClaim | None:
@@ -206,11 +221,12 @@ class _Waiter:
                     wanted,
                     options,
                     will_retry=True,
+                    may_wait=False,
                     on_selected=self._on_selected,
                     on_head_start=self._on_head_start if self.keeps_looking else None,
                 )
             except (Denied, Unavailable, Unknown) as error:
-                if not self._selected or node.failure is not None:
+                if not self._selected or node.failure is not None or isinstance(error, CatchingUp):
                     raise
                 self.queue.withhold(self._selected[-1], SKIP_S)
                 fields = (("task", self._selected[-1].hex()), ("error", error.message))
@@ -320,7 +336,7 @@ async def _fail_if_taken_too_often(context: Context, view: WorkView) -> bool:
 
 def _is_empty(context: Context, task_filter: TaskFilter) -> bool:
     backlog, selects = context.node.tasks, Eligibility(context, task_filter).selects
-    if backlog.promised:
+    if backlog.promised or is_catching_up(context.node):
         return False
     # An idle job usually waits for the others' tasks, and counting would read every open one.
     for task in filter(selects, backlog.claimed()):
@@ -436,14 +452,12 @@ async def claim_several(
 
 async def claim_at_once(context: Context, args: WorkerClaimArgs) -> WorkerClaim | None:
     """Claim the best task, unless there is none, or peers would have to be awaited."""
-    if is_catching_up(context.node):
-        return None
     _note_filter(context, args)
     queue = context.services.get(WorkerQueue)
     waiter = _Waiter(context, args, queue, trio.current_time(), may_ask_voters=False)
     try:
         return await waiter.claim(TaskFilter.of(args))
-    except _NeedsVoters:
+    except (_NeedsVoters, CatchingUp):
         return None
 
 
