@@ -324,7 +324,8 @@ _DONE: Final = Operation(
     text="An unclaimed task is claimed and finished in one step. If a task was done twice, the "
     "first result wins and the others are kept as alternates. Example: `mesh done 4ozx --result "
     "'Fixed the timeout'`.",
-    answer=f"{_CLAIMED}, with --claim-next `next`; `checked_by` if it has to pass gates first",
+    answer=f"{_CLAIMED}, with --claim-next `next`, and `next_waits` if the node is catching up; "
+    "`checked_by` if it has to pass gates first",
     needs="CLAIM",
     errors=(MISSING, _HELD, (5, "it is not ready, or the work violates the plan"), DENIED),
     may="work",
