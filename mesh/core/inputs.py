@@ -200,6 +200,8 @@ class Idle:
     """The number of local agents waiting for work, to be announced in the next heartbeat."""
 
     agents: int
+    #: Whether an agent has just stopped. Peers cannot infer that, as they can from a claim.
+    after_stop: bool = False
 
 
 #: A run's task and attempt, and the tokens and millionths of a dollar that it has used so far.

@@ -21,3 +21,5 @@ TICKET_REUSED_REMEDY: Final = (
     "their tasks are offered again; if such a machine still exists, run `mesh doctor` there. For "
     "machines that share a ticket, use: mesh invite --reusable"
 )
+#: The goodbye reason of a clean shutdown. Peers of every release recognise it by this text.
+NODE_STOPS: Final = "the node stops"

@@ -39,6 +39,7 @@ from mesh.core.inputs import (
 )
 from mesh.core.limits import BEAT_MS, BEAT_MS_MAX, BEAT_MS_MIN
 from mesh.core.regions import region_name
+from mesh.core.status_texts import NODE_STOPS
 from mesh.core.timing import Timing
 from mesh.core.writes import Write
 from mesh.gossip.catch_up import CatchUps
@@ -384,10 +385,10 @@ class Node:
         if runs != self.meters.own:
             await self._parts.driver.inbox.put(Metered(runs))
 
-    async def idle(self, agents: int) -> None:
+    async def idle(self, agents: int, *, after_stop: bool = False) -> None:
         """Set the number of local agents waiting for work, which heartbeats report to peers."""
-        if agents != self.beats.idle:
-            await self._parts.driver.inbox.put(Idle(agents))
+        if after_stop or agents != self.beats.idle:
+            await self._parts.driver.inbox.put(Idle(agents, after_stop))
 
     async def find(self, address: Address, source: str, node: NodeKey | None = None) -> None:
         """
@@ -491,6 +492,6 @@ async def _stop(node: Node, parts: Parts) -> None:
             node.log(Log("warning", "node.not_sealed", (("error", str(error)),)))
         if node.offered is not None:
             await node.offered.end()
-        await parts.links.close_all("the node stops")
+        await parts.links.close_all(NODE_STOPS)
     node.log(Log("info", "node.stopped"))
     parts.scope.cancel()

@@ -106,6 +106,8 @@ class Beats:
     own_beat: Beat | None = None
     #: When `own_beat` was sent, in monotonic ms.
     sent_ms: int = 0
+    #: Whether an agent has stopped since then.
+    has_agent_stopped: bool = False
     relays: Relays = field(factory=Relays)
 
     message_types: tuple[type, ...] = (Beat, Relay)
@@ -241,8 +243,9 @@ class Beats:
         return self._send(known.data, author, skipped)
 
     def set_idle(self, item: Idle) -> list[Effect]:
-        """Record how many agents are idle. If the last beat reported none, the next is early."""
+        """Record how many agents are idle. The first, or the last to stop, causes an early beat."""
         self.idle = item.agents
+        self.has_agent_stopped |= item.after_stop
         return []
 
     def on_entries(self, entries: Sequence[Entry], now: Now) -> None:
@@ -285,8 +288,11 @@ class Beats:
 
     @property
     def _early_ms(self) -> int | None:
-        is_new = self.idle and self.own_beat is not None and not self.own_beat.idle
-        return self.sent_ms + EARLY_BEAT_MS if is_new else None
+        if self.own_beat is None:
+            return None
+        is_first_idle = self.idle and not self.own_beat.idle
+        has_last_stopped = self.has_agent_stopped and self.own_beat.idle and not self.idle
+        return self.sent_ms + EARLY_BEAT_MS if is_first_idle or has_last_stopped else None
 
     def tick(self, now: Now) -> list[Effect]:
         """Send this node's heartbeat if it is due, and account for peers' missed heartbeats."""
@@ -306,6 +312,7 @@ class Beats:
 
     def _announce(self, now: Now) -> list[Effect]:
         self.own_beat, self.sent_ms = self._beat(now), now.mono_ms
+        self.has_agent_stopped = False
         return [*self._relay(now), *self._send(self.encode(self.own_beat), self.signer.public)]
 
     def _relay(self, now: Now) -> list[Effect]:

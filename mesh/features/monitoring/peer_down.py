@@ -14,6 +14,7 @@ from typing import Final
 from capability.ids import CLASS_OWN, NodeKey, WorknodeId, digest, own_key, worknode_id
 from capability.ops import NS_PLAIN, NS_SELF, NS_WORK
 from crdt.hlc import milliseconds
+from mesh.core.status_texts import NODE_STOPS
 from mesh.core.writes import Create, SetRegister, Write
 from mesh.features.monitoring.alerts import Problem
 from mesh.gossip.targets import PeerView
@@ -31,7 +32,7 @@ DOWN_S: Final = 60.0
 RANK_DELAY_S: Final = 15.0
 KIND: Final = "alert"
 #: The goodbye reason of a clean shutdown, which raises no alert.
-_SHUTDOWN_REASON: Final = "the node stops"
+_SHUTDOWN_REASON: Final = NODE_STOPS
 _ORDER: Final = b"worknode-mesh alert order"
 #: The interval between passes over the peer list.
 PRUNE_S: Final = 1.0

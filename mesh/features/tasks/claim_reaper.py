@@ -29,6 +29,7 @@ from mesh.features.agents.agent_sessions import prune_sessions
 from mesh.features.agents.claim_views import current_delivery
 from mesh.features.agents.registry import agent_of, folder, has_loop, local_agent, process_of
 from mesh.features.files.retention import is_present
+from mesh.features.tasks import takers
 from mesh.features.tasks.claim_outcomes import (
     claim_state,
     deadline_ms,
@@ -119,6 +120,7 @@ async def _reap(node: Node) -> None:
     await release_dead_claims(node)
     await _forget_departed_peers(node)
     await node.idle(node.waiting.count(node.now().mono_ms))
+    await takers.announce_stops(node)
 
 
 def _log_not_released(node: Node, error: Exception) -> None:

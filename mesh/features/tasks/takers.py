@@ -17,8 +17,9 @@ from attrs import evolve
 from capability.ids import NodeKey, WorknodeId
 from capability.permissions import CLAIM
 from crdt.classes import define, field
-from mesh.core.errors import MeshError
+from mesh.core.errors import Denied, MeshError
 from mesh.core.sessions import Process, process_in
+from mesh.core.status_texts import NODE_STOPS
 from mesh.core.workers import job_session
 from mesh.features.access.rights import has_permission
 from mesh.features.agents.assignment import assignees, names_of
@@ -29,10 +30,10 @@ from mesh.features.tasks.trust import Trust
 from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.context import Context
+from mesh.replica.transient import current_members
 from mesh.storage.worker_registry import registrations
 from mesh.worknode.fuzzy_match import searchable
 from mesh.worknode.names import ancestors_of, path_of
-from mesh.worknode.node_profile import has_left
 from mesh.worknode.obstacles import Obstacle, WaitReason
 from mesh.worknode.text import Json
 
@@ -43,6 +44,8 @@ _CHARACTERS_MAX: Final = 4_000
 _LOOPS_MAX: Final = 256
 #: A worker that ends sooner costs no log entries. A guess.
 PUBLISH_AFTER_MS: Final = 30_000
+#: How long after a peer's goodbye its last entries may still arrive through others. A guess.
+_RELAYED_MS: Final = 2_000
 #: The reasons that depend on the worker, and do not end by themselves.
 _LASTING: Final = frozenset(
     {
@@ -66,12 +69,20 @@ class _Requests:
     by_process: dict[Process, _Request] = field(factory=dict)
     #: The SDK's loops, of which a process may have several, the oldest first.
     loops: dict[tuple[Process, TaskFilter], _Request] = field(factory=dict)
+    #: The sessions of each worker's jobs.
+    jobs: dict[Process, set[str]] = field(factory=dict)
+    #: Whether a worker or loop has stopped since the last `announce_stops`.
+    has_stops: bool = False
 
 
 def note_request(context: Context, args: Mapping[str, Any]) -> None:
     """Remember a worker's filter. If it also reviews, that of its other jobs counts."""
-    known, process = context.services.get(_Requests).by_process, process_in(context.session)
-    if process is not None and (process not in known or known[process].task_filter.checks):
+    requests, process = context.services.get(_Requests), process_in(context.session)
+    if process is None:
+        return
+    requests.jobs.setdefault(process, set()).add(context.session)
+    known = requests.by_process
+    if process not in known or known[process].task_filter.checks:
         known[process] = _Request(context.session, TaskFilter.of(args), context.node.now().mono_ms)
 
 
@@ -84,16 +95,53 @@ def note_loop(context: Context, process: Process, task_filter: TaskFilter) -> No
 
 
 def forget_loops(node: Node, process: Process | None, only: TaskFilter | None = None) -> None:
-    loops = node.services.get(_Requests).loops
-    for key in [key for key in loops if key[0] == process and only in {None, key[1]}]:
-        del loops[key]
+    requests = node.services.get(_Requests)
+    ended = [key for key in requests.loops if key[0] == process and only in {None, key[1]}]
+    sessions = {requests.loops.pop(key).session for key in ended}
+    for session in sessions - {it.session for it in requests.loops.values()}:
+        node.waiting.found(session)
+    requests.has_stops |= bool(ended)
+
+
+def _forget_exited(node: Node) -> None:
+    requests = node.services.get(_Requests)
+    for process in {*requests.by_process, *(process for process, _ in requests.loops)}:
+        if is_running(process):
+            continue
+        forget_loops(node, process)
+        requests.by_process.pop(process, None)
+        for session in requests.jobs.pop(process, ()):
+            node.waiting.found(session)
+        requests.has_stops = True
+
+
+async def announce_stops(node: Node) -> None:
+    """Withdraw the workers that have stopped from this node's heartbeat and profile."""
+    _forget_exited(node)
+    requests = node.services.get(_Requests)
+    if requests.has_stops:
+        requests.has_stops = False
+        await node.idle(node.waiting.count(node.now().mono_ms), after_stop=True)
+        with suppress(Denied):  # A member that may only read has no profile.
+            await publish(node)
+
+
+def _stopped_machines(node: Node) -> set[NodeKey]:
+    """Return the peers that have shut down, and have not been heard through others since."""
+    now, stopped = node.now(), set()
+    for view in node.known_peers():
+        if view.state != "connected" and view.parting.endswith(NODE_STOPS):
+            silent_ms = 1_000 * (node.beats.last_heard_s(view.node, now) or 0)
+            if now.wall_ms - silent_ms < view.last_seen_ms + _RELAYED_MS:
+                stopped.add(view.node)
+    return stopped
 
 
 def _own(node: Node) -> list[_Request | None]:
     """Return this machine's workers; None for one that has not asked since the node started."""
+    _forget_exited(node)
     requests = node.services.get(_Requests)
-    known = requests.by_process = {p: it for p, it in requests.by_process.items() if is_running(p)}
-    requests.loops = {key: it for key, it in requests.loops.items() if is_running(key[0])}
+    known = requests.by_process
     listed = {worker.process for worker in registrations(node.home.path)}
     unknown = [None for process in listed - known.keys() if is_running(process)]
     return [
@@ -165,8 +213,9 @@ class Takers:
 
     def _other_rules(self) -> Iterator[Eligibility | None]:
         node, replica = self._node, self._node.replica
-        for author in sorted(set(replica.entry_store.ledger.members()) - {node.node_key}):
-            if is_unresponsive(self._context, author) or has_left(replica.store, author):
+        members = set(current_members(replica, {*node.beats.alive(node.now()), *node.hellos()}))
+        for author in sorted(members - _stopped_machines(node) - {node.node_key}):
+            if is_unresponsive(self._context, author):
                 continue
             rows, beat = profile_field(replica, author, _FIELD), node.beats.last_beat(author)
             if isinstance(rows, list):

@@ -270,3 +270,15 @@ def test_timeout_follows_from_the_periods(
     # The last period with any heartbeat may itself count as missed or as isolated.
     expected = missed >= 3 << takeovers or alone >= 24 << takeovers
     assert is_silent(beats, takeovers=takeovers) == expected
+
+
+def test_heartbeat_is_early_when_the_last_idle_agent_stops_but_not_when_it_claims() -> None:
+    beats = linked(BOB)
+    beats.set_idle(Idle(1))
+    beats.tick(at(0))
+    beats.set_idle(Idle(0))
+    assert beats.deadline == BEAT_MS
+    beats.set_idle(Idle(0, after_stop=True))
+    (early,) = said(beats.tick(at(1_000))).values()
+    assert isinstance(early, Beat) and early.idle == 0
+    assert beats.deadline == BEAT_MS

@@ -13,10 +13,10 @@ from mesh.core.workers import job_session
 from mesh.features.files import reach
 from mesh.features.monitoring import channels
 from mesh.features.reporting import setup_needed
-from mesh.features.tasks import takers
+from mesh.features.tasks import claim_reaper, takers
 from mesh.observe.processes import identity
 from mesh.storage.worker_registry import Registration
-from tests.mesh.features.members import mesh_of
+from tests.mesh.features.members import mesh_of, until
 
 REPOSITORY = "a" * 40
 
@@ -130,3 +130,36 @@ def test_ntfy_gets_text_that_it_shows_as_a_message():
 def test_each_chat_gets_the_keys_that_it_takes(host, keys):
     _, body = channels.webhook_body(f"https://{host}/hook", ALERT)
     assert json.loads(body).keys() & {"text", "found", "attachments"} == keys
+
+
+@pytest.mark.parametrize("stopped", ["new worker", "published worker", "loop", "node"])
+async def test_a_stopped_agent_no_longer_counts_on_another_machine(tmp_path, monkeypatch, stopped):
+    if stopped != "new worker":
+        monkeypatch.setattr(takers, "PUBLISH_AFTER_MS", 0)
+    async with mesh_of(tmp_path) as mesh:
+        anna, project, process = mesh.anna, await linked(mesh.anna), identity(os.getpid())
+        ben = await mesh.join("ben")
+        if stopped == "loop":
+            await ben.do("loop_take", "agent", owner=process.text(), request="1", seconds=0)
+        else:
+            for job in (1, 2):
+                await ben.do("worker_claim", job_session(job, process, ""), repository=REPOSITORY)
+        await takers.publish(ben.node)
+
+        def beat():
+            return anna.node.beats.last_beat(ben.node.node_key)
+
+        await until(lambda: beat() and beat().idle)
+        task = await anna.new("cart", under=project)
+        await mesh.agree(anna, ben)
+        assert await wait_of(anna, task) != ("no_worker", False)
+        if stopped == "node":
+            await mesh.close("ben")
+            await until(anna.node.peers_gone)
+        else:
+            monkeypatch.setattr(takers, "is_running", lambda _: False)
+            await claim_reaper._reap(ben.node)
+            assert ben.node.waiting.count(ben.node.now().mono_ms) == 0
+            await until(lambda: not beat().idle)
+            await mesh.agree(anna, ben)
+        assert await wait_of(anna, task) == ("no_worker", False)
