@@ -166,8 +166,7 @@ async def assemble(
         inbox=inbox,
         run_file_job=file_jobs.submit,
     )
-    mesh_name = (store.meta(META_MESH_NAME) or b"").decode(errors="ignore")
-    describe = partial(_announcement, mesh_id, signer.public, tuple(bound), mesh_name)
+    describe = partial(_announcement, mesh_id, signer.public, tuple(bound), _mesh_name(store))
     discovery = Discovery(describe, inbox.put, log, missing=lambda: _missing(driver.engine))
     return Parts(
         home,
@@ -195,6 +194,10 @@ def _mesh_id(home: Home, store: SqliteStore) -> bytes:
             hint="create a mesh with `mesh init`, or join one with `mesh join`",
         )
     return mesh_id
+
+
+def _mesh_name(store: SqliteStore) -> str:
+    return (store.meta(META_MESH_NAME) or b"").decode(errors="ignore")
 
 
 def _announcement(
