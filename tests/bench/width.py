@@ -16,7 +16,7 @@ from simulations.sharing import COLLECT_AFTER
 from simulations.world import World
 
 WORK_S = 0.1
-TASKS_PER_NODE = 20
+TASKS_PER_NODE = 10
 NETWORKS = {"one network": ("",), "four regions": REGIONS}
 
 
