@@ -36,7 +36,6 @@ from mesh.features.policy.gates import gates_of
 from mesh.features.tasks.change import CHANGE
 from mesh.features.tasks.claims import branch_writes
 from mesh.features.tasks.early_result import expect_commit, notes_writes
-from mesh.features.tasks.instructions import corrections_of
 from mesh.features.tasks.returns import last_return
 from mesh.features.tasks.stacking import Layer, layer_write, layers_of, stackable_commit
 from mesh.operations.args import ChangeBeginArgs, ChangeRecordArgs
@@ -81,7 +80,6 @@ class StartingPoint(TypedDict):
         waits_for: An open prerequisite that cannot be stacked on, as after a return or reopening.
         is_refused: A server or hook refused the commits of the last delivery.
         is_reviewed: Gates apply, so that its delivery will wait for a review.
-        is_corrected: A person has corrected or rejected the task itself.
         key: What names its landing in the history of its target.
         reverted: Its latest landing has been taken back.
         original: Set if it is a revert.
@@ -96,7 +94,6 @@ class StartingPoint(TypedDict):
     waits_for: str | None
     is_refused: bool
     is_reviewed: bool
-    is_corrected: bool
     key: str
     reverted: Reverted | None
     original: Original | None
@@ -152,7 +149,6 @@ async def begin(context: Context, args: ChangeBeginArgs) -> StartingPoint:
         "waits_for": next((short_id(replica, other) for other in awaited), None),
         "is_refused": _is_refused(context, task_id),
         "is_reviewed": bool(gates_of(context, task_id)),
-        "is_corrected": any(not it.is_inherited for it in corrections_of(replica, task_id)),
         "key": landing_key(task_id, target_of(replica, task_id)),
         "reverted": reverted(replica, task_id),
         "original": original_of(replica, task_id),

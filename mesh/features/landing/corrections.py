@@ -10,7 +10,7 @@ from mesh.features.agents.attempt_notes import cut
 from mesh.features.agents.claim_views import claim_for_result, current_delivery
 from mesh.features.agents.usage import runs_of
 from mesh.features.landing.pull_requests import record_of
-from mesh.features.landing.receipts import receipts_of
+from mesh.features.landing.receipts import receipt_of, receipts_of
 from mesh.features.landing.records import landing_of, target_of
 from mesh.features.tasks.instructions import (
     Correction,
@@ -88,6 +88,23 @@ def _finished_claim(replica: Replica, task: WorknodeId) -> Step | None:
     return state.claims.get((replica.author_of(delivery.dot), delivery.attempt))
 
 
+def _is_from_elsewhere(replica: Replica, task: WorknodeId) -> bool:
+    """Return whether a lander has found the landing of a delivery that this node does not have."""
+    receipt, history = receipt_of(replica, task), history_of(replica.store, task)
+    if receipt is None or not receipt["found"]:
+        return False
+    return all(it.commit != history.landing.get("merged") for it in history.deliveries.values())
+
+
+def _unseen(replica: Replica, task: WorknodeId, claim: Step) -> list[Correction]:
+    """Return the corrections that the work for which *claim* stands is not known to have."""
+    unseen = unseen_by(replica, task, claim)
+    if not _is_from_elsewhere(replica, task):
+        return unseen
+    # Another run's work has landed. An old message to a project must not flag all such tasks.
+    return [it for it in corrections_of(replica, task) if it in unseen or not it.is_inherited]
+
+
 def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
     """Return the corrections for which a task's finished work is flagged "instructions changed"."""
     if not corrections_of(replica, task) or not is_steerable(replica, task):
@@ -112,7 +129,7 @@ def missed_corrections(replica: Replica, task: WorknodeId) -> list[Correction]:
             return one.hlc < delivered_hlc
         return one.was_open or result is None or one.hlc < result.hlc
 
-    return list(filter(matters, unseen_by(replica, task, run.claim)))
+    return list(filter(matters, _unseen(replica, task, run.claim)))
 
 
 def missed_rejections(replica: Replica, task: WorknodeId) -> list[Correction]:
@@ -125,7 +142,9 @@ def missed_rejections(replica: Replica, task: WorknodeId) -> list[Correction]:
     if history.completion is None or history.current is None or not history.of(Rejected):
         return []
     claim = _finished_claim(replica, task)
-    if claim is None or version_of(replica, task, claim) is None:
+    if claim is None:
+        return []
+    if version_of(replica, task, claim) is None and not _is_from_elsewhere(replica, task):
         return []
     approvals = [it for name, it in history.current.approvals.items() if name != ATTESTED]
     standing = {
@@ -133,7 +152,7 @@ def missed_rejections(replica: Replica, task: WorknodeId) -> list[Correction]:
         for rejection in history.of(Rejected)
         if not any(approval.saw(rejection) for approval in approvals)
     }
-    unseen = unseen_by(replica, task, claim)
+    unseen = _unseen(replica, task, claim)
     return [one for one in unseen if one.is_rejection and (one.hlc, one.signer) in standing]
 
 
@@ -168,7 +187,7 @@ def correction_views(context: Context, task: WorknodeId) -> list[CorrectionView]
     finished = _finished_claim(replica, task) if runs else None
     claim = finished or next(reversed(runs), None)
     version = claim and version_of(replica, task, claim)
-    unseen = set(unseen_by(replica, task, claim) if claim else corrections)
+    unseen = set(_unseen(replica, task, claim) if claim else corrections)
     missed = missed_corrections(replica, task)
     has_worker = claim is not None and is_workers(replica, claim)
     is_over = replica.store.task_state(task).result or (finished and is_steerable(replica, task))

@@ -87,8 +87,13 @@ def standing_landing(repository: Repository, tip: str, key: str) -> str | None:
     commit, _ = found
     # An agent can put any trailer into its own commits, but those are behind a second parent.
     line = repository.git("rev-list", "--first-parent", tip, "--not", f"{commit}^@", "--").split()
-    reverts = repository.git("rev-list", f"--grep=reverts commit {commit[:7]}", f"{commit}..{tip}")
-    return commit if commit in line and not reverts else None
+    return commit if commit in line and not is_reverted(repository, tip, commit) else None
+
+
+def is_reverted(repository: Repository, tip: str, commit: str) -> bool:
+    """Return whether a later commit of *tip* says that it reverts *commit*."""
+    search = f"--grep=reverts commit {commit[:7]}"
+    return bool(repository.git("rev-list", search, f"{commit}..{tip}"))
 
 
 def landed_task(repository: Repository, commit: str) -> str | None:

@@ -187,13 +187,23 @@ class GitWorkspace:
         Raise Abort with an empty delivery, if the fetched target has the task's landing.
 
         A lander then finds that landing and checks it. Waiting for its receipt instead would never
-        end if the machine that has it is lost.
+        end if the machine that has it is lost. A task lands once until it is reopened, so no run
+        could add a correction to that landing; the node flags the task instead.
+
+        Raises:
+            Unavailable: The landing was reverted. Only the other machine knows whether the task was
+                reopened or cancelled.
         """
         tip = self.remote and self.repository.resolve(target_reference(self.remote))
-        # An older node does not tell of corrections.
-        if not tip or start.get("is_corrected", True):
+        key = start.get("key")
+        if not (tip and key and (found := trailers.find_landing(self.repository, tip, key))):
             return
-        if (landed := trailers.standing_landing(self.repository, tip, start["key"])) is None:
+        if trailers.is_reverted(self.repository, tip, found[0]):
+            raise Unavailable(
+                f"it has landed from another machine as commit {found[0][:12]}, which was reverted",
+                hint="connect to that machine; if it is lost, cancel the task and create a new one",
+            )
+        if (landed := trailers.standing_landing(self.repository, tip, key)) is None:
             return
         text = f"Nothing was run: it has landed from another machine, as commit {landed[:12]}."
         change = {"node": task, "repository": self.identity, "base": tip, "commit": tip}
@@ -225,8 +235,9 @@ class GitWorkspace:
         key = start.get("key")
         if tip and key and (landed := trailers.find_landing(self.repository, tip, key)):
             yield (
-                f"This task has already landed, as commit {landed[0][:12]}, from a machine that is "
-                "out of reach. Change nothing, and say that it is done."
+                f"This task has already landed, according to commit {landed[0][:12]}, so no change "
+                "of yours can land. If its work is there, say that it is done. If its work is "
+                "missing, say that it has failed, and name that commit."
             )
         if self.setup:
             yield f"This folder was set up with `{mask(self.setup)}`."

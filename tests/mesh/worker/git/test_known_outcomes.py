@@ -8,7 +8,7 @@ from cli.output import tasks
 from mesh.core.errors import Precondition
 from mesh.worker.agents.reviewing import ReviewWorkspace
 from mesh.worker.landing.reverter import Reverter
-from mesh.worker.protocols import Abort, Assignment
+from mesh.worker.protocols import Abort, Assignment, Outcome
 from tests.mesh.worker.git.projects import sh
 from tests.mesh.worker.git.test_queue import push_as_person
 
@@ -56,28 +56,54 @@ def test_a_task_on_the_target_gets_no_run_and_no_review_and_is_not_checked(membe
     assert "No file changes" in review(member, nodes)
 
 
-@pytest.mark.parametrize(
-    "script",
-    [
-        f"{LAND}; git revert --no-edit HEAD",
-        f"git checkout -qb side; {LAND}; git checkout -q -; git merge -q --no-ff --no-edit side",
-    ],
-    ids=["reverted", "in an agent's commit"],
-)
-def test_a_doubtful_trailer_spares_no_run_and_no_review(member, nodes, origin, script):
+def test_a_trailer_in_an_agents_commit_spares_no_run_and_no_review(member, nodes, origin):
     nodes.client().call("gate_add", {"name": "read", "review": "Is it right?"})
     task = member.client.new("Task")
-    sh(origin.parent / "person", f"{script}; git push -q", TASK=task)
-    member.do(task, "true")
+    side = f"git checkout -qb side; {LAND}; git checkout -q -; git merge -q --no-ff --no-edit side"
+    sh(origin.parent / "person", f"{side}; git push -q", TASK=task)
+    member.end(checkout := member.begin(task))
+    assert "If its work is missing" in checkout.briefing
     assert review(member, nodes)
 
 
-def test_a_corrected_task_gets_an_agent_who_is_told_of_the_landing(member, nodes, origin):
+def test_a_task_whose_landing_was_reverted_waits_for_the_other_machine(member, origin):
     task = member.client.new("Task")
-    sh(origin.parent / "person", f"{LAND}; git push -q", TASK=task)
-    nodes.client().call("tell", {"to": task, "text": "Use tabs."})
-    member.end(checkout := member.begin(task))
-    assert "has already landed" in checkout.briefing
+    sh(origin.parent / "person", f"{LAND}; git revert --no-edit HEAD; git push -q", TASK=task)
+    with pytest.raises(Abort) as skipped:
+        member.begin(task)
+    assert skipped.value.report.outcome is Outcome.DEFERRED
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("told", ["both", "after the landing", "its own run"])
+def test_a_landing_from_elsewhere_is_flagged_unless_it_has_the_correction(worker, nodes, told):
+    anna, ben = worker("one", "anna", branch="main"), worker("two", "ben", branch="main")
+    task = anna.client.new("Task")
+
+    def tell():
+        nodes.client(node="ben").call("tell", {"to": task, "text": "Use tabs."})
+
+    def flags(member):
+        return [flag["code"] for flag in member.client.call("show", {"node": task})["flags"]]
+
+    if told == "both":
+        nodes.agree()
+        tell()
+    with nodes.cut_off("ben"):
+        anna.do(task, "touch by-anna")
+        if told == "its own run":
+            tell()
+            ben.do(task, "touch with-tabs")
+        anna.land()
+        if told == "after the landing":
+            tell()
+        if told != "its own run":
+            with pytest.raises(Abort) as skipped:
+                ben.begin(task)
+            finish(ben.client, task, skipped.value.report)
+        ben.land()
+        assert flags(ben) == ["instructions_changed"]
+    assert flags(anna) == flags(ben) == ([] if told == "both" else ["instructions_changed"])
 
 
 def test_cancel_with_revert_takes_a_landing_back_for_good(member, nodes, origin):
