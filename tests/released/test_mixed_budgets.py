@@ -1,11 +1,14 @@
 """A released node obeys a hard budget as an ordinary one, and the brake names its runs."""
 
 import os
+import threading
 
 import pytest
 
 from mesh.core.workers import job_session
 from mesh.observe.processes import identity
+from mesh.storage import Home
+from mesh.worker.connection import Connection
 from tests.released.mixed import converge, mixed_mesh
 
 pytestmark = [pytest.mark.full, pytest.mark.integration, pytest.mark.timeout(300)]
@@ -52,3 +55,24 @@ def test_a_released_node_ignores_a_rate_but_its_starts_count(tmp_path):
         assert new.ok("ready") == []
         new.ok("budget", "rate", "/Shop", "3/1h")
         assert new.ok("ready", "--claim")["title"] == "c"
+
+
+def test_a_released_node_meters_a_worker_that_sends_its_requests(tmp_path):
+    with mixed_mesh(tmp_path, "0.5.0") as (new, old):
+        task = new.ok("create", "Login")["id"]
+        new.ok("budget", "set", "/", "--cost", "2", "--per-task", "0.5", "--hard")
+        converge(new, old)
+        process = identity(os.getpid())
+        session = job_session(1, process)
+        worker = Connection(Home(old.home), process, session, threading.Event(), print, print)
+        assert worker.call("worker_claim", {})["task"]["id"] == task
+
+        def usage(tokens):
+            spent = [["unknown", {"output_tokens": tokens}]]
+            return {"node": task, "attempt": 1, "output_tokens": tokens, "spent": spent}
+
+        assert not worker.call_once("worker_meter", usage(50_000))["stop"], "it ignores --per-task"
+        assert worker.call_once("worker_meter", usage(100_000))["stop"]
+        worker.call("usage_record", usage(200_000))
+        converge(new, old)
+        assert new.ok("budget", "show")[0]["estimated_cost_usd"] == 6

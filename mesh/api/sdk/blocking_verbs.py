@@ -305,6 +305,7 @@ class BlockingAliases(BlockingVerbs):
         runs: int | None = None,
         per: str | None = None,
         hard: bool = False,
+        per_task: float | None = None,
     ) -> None:
         """Limit the spending below *node*. The arguments are the options of `mesh budget set`."""
         self.ask(
@@ -315,6 +316,7 @@ class BlockingAliases(BlockingVerbs):
             runs=runs,
             per=per,
             hard=hard or None,
+            per_task=per_task,
         )
 
     def set_rate(self, node: Named, rate: str | None) -> None:

@@ -303,6 +303,7 @@ class Aliases(Verbs):
         runs: int | None = None,
         per: str | None = None,
         hard: bool = False,
+        per_task: float | None = None,
     ) -> None:
         """Limit the spending below *node*. The arguments are the options of `mesh budget set`."""
         await self.ask(
@@ -313,6 +314,7 @@ class Aliases(Verbs):
             runs=runs,
             per=per,
             hard=hard or None,
+            per_task=per_task,
         )
 
     async def set_rate(self, node: Named, rate: str | None) -> None:

@@ -48,7 +48,9 @@ def _used_by(node: Node, task: WorknodeId) -> dict[str, int]:
     """Return what a task's own runs have used, in any period, since a person last allowed it."""
     since = read_fields(node.replica, task).stamp(*ALLOWED)
     runs = [run for run in counted_runs(node.replica, task) if run.claim.hlc > since]
-    more = [it for it in unlogged(node) if it.task == task] if runs else []
+    # A review is not among the counted runs until its usage is first logged.
+    has_run = any(it.hlc > since for it in node.replica.store.task_state(task).claims.values())
+    more = [it for it in unlogged(node) if it.task == task] if has_run else []
     tokens = sum(run.reported.tokens or 0 for run in runs) + sum(it.tokens for it in more)
     cost = sum(run.reported.charged_micros for run in runs) + sum(it.cost_micros for it in more)
     # A run is not stopped for having started, and a stop counts against no limit on reruns.

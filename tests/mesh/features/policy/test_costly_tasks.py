@@ -136,3 +136,39 @@ async def test_a_stopped_task_waits_a_minute_for_its_machine(mesh, autojump_cloc
         await nobody_takes_it(55)
         await trio.sleep(6)
         assert await stranger.claim()
+
+
+@pytest.mark.full
+async def test_a_task_keeps_its_spending_on_another_machine_and_in_a_later_period(
+    mesh, autojump_clock
+):
+    async with mesh("ab", cost=20, per="60s", per_task=2) as it:
+        (job,) = await running(it.a)
+        await job.do("usage_record", **job.run, cost=1.5)
+        await job.do("release", node=job.run["node"])
+        await trio.sleep(120)
+        (job,) = await running(it.b)
+        assert await job.spend(1, cost=0.5)
+        await job.stop()
+        await trio.sleep(120)
+        assert await job.claim() is None
+        await it.a.do("budget_set", node="/Shop", per_task=3)
+        await it.network.agreement()
+        assert await job.claim()
+
+
+async def test_a_review_stops_at_the_limit_per_task_and_needs_a_person(mesh, autojump_clock):
+    async with mesh(cost=20, per_task=2) as it:
+        await it.a.do("gate_add", name="read", review="Is it right?")
+        (job,), reviewer = await running(it.a), Job(it.a, 2, checks=True, runs_agent=True)
+        await job.do("done", node=job.run["node"], commit="a" * 40)
+        assert await reviewer.claim()
+        assert await reviewer.spend(1, cost=2)
+        await reviewer.stop()
+        await trio.sleep(2)
+        assert await reviewer.claim() is None
+        causes = (await it.a.do("report"))["causes"]
+        assert any(cause["needs_person"] for cause in causes), causes
+        (cause,) = (cause for cause in causes if cause["needs_person"])
+        await it.a.do("resume", node=cause["tasks"][0]["id"])
+        assert await reviewer.claim()
