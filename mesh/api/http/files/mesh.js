@@ -56,15 +56,16 @@ function totals(row) {
   return [runs, row.done, row.failed, duration(seconds), tokens != null && compact(tokens), costOf(row.usage) ?? false];
 }
 
-export function budget({ of, limits, used: reported, percent, state, period_s: period, hard, estimated_cost_usd: cost = reported.cost_usd }) {
+export function budget({ of, limits, used: reported, percent, state, period_s: period, hard, per_task_usd: perTask, resumes_at: resumesAt, estimated_cost_usd: cost = reported.cost_usd }) {
   const used = { ...reported, cost_usd: cost };
-  const notes = `${hard ? ', hard limit' : ''}${cost === reported.cost_usd ? '' : ', estimated'}`;
+  const notes = `${hard ? ', hard limit' : ''}${perTask ? `, ${money(perTask)} a task` : ''}${cost === reported.cost_usd ? '' : ', estimated'}`;
   const formats = { cost_usd: [money, ''], tokens: [compact, ' tokens'], runs: [compact, ' runs'] };
   const amounts = Object.entries(formats).filter(([name]) => limits[name] != null)
     .map(([name, [format, unit]]) => `${format(used[name])} of ${format(limits[name])}${unit}`);
   return h('li', { 'data-tone': { ok: 'accent', warning: 'warn', exhausted: 'bad' }[state] }, taskLink(of),
     h('progress', { max: 100, value: percent, 'aria-label': `Budget of ${of.title}` }),
-    h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%${notes})`));
+    h('span.meta', {}, `${amounts.join(', ')} ${period ? `in the last ${duration(period)}` : 'in total'} (${percent}%${notes})`,
+      resumesAt && h('div.warn', {}, `Work resumes ${new Date(resumesAt).toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' })}`)));
 }
 
 const table = (title, names, rows, none) => panel(title, rows.length,

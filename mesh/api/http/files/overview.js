@@ -12,7 +12,7 @@ import { excerpt, markdown } from './markdown.js';
 import { budget } from './mesh.js';
 import { flagList, isObstacle, landingCounts, tag, waitText } from './outcomes.js';
 import { composer, count, icon, panel, segments, stageIcon, taskLink, viewHeading } from './parts.js';
-import { models, progress } from './progress.js';
+import { costliest, models, progress } from './progress.js';
 import { stacked } from './pulls.js';
 import { pullRow } from './queue.js';
 import { background, perform, refresh, to, toTask } from './router.js';
@@ -92,7 +92,7 @@ export async function overview({ under, since }) {
         ]),
         h('div.stack.aside', {},
           panel('Inbox', items.total, items.total ? h('ul.inbox', {}, items.rows) : h('p.none', {}, summary && !summary.stale ? 'Nothing needs you.' : 'Nothing has arrived so far.')),
-          report && models(report))),
+          report && [costliest(report), models(report)])),
       metrics(summary)),
   ];
 }

@@ -1,8 +1,8 @@
-// The totals of `mesh report`: how far the tasks are, and how each model has done.
+// The totals of `mesh report`: how far the tasks are, which have cost most, and how each model has done.
 
 import { h } from './dom.js';
-import { costOf, plural } from './format.js';
-import { panel } from './parts.js';
+import { costOf, money, plural } from './format.js';
+import { panel, taskLink } from './parts.js';
 
 const SHARES = [['done', 'done', 'good'], ['awaiting_person', 'finished, waiting for a person', 'accent'], ['unfinished', 'unfinished', 'plain']];
 
@@ -26,6 +26,10 @@ const COLUMNS = {
   // An interrupted run is no failure.
   Landed: ({ landed, failed }) => (landed + failed ? `${Math.floor(100 * landed / (landed + failed))}%` : '–'),
 };
+
+export const costliest = (report) => report.costliest.length > 0 && panel('Costliest tasks', null, h('ul.rows', {},
+  report.costliest.map((task) => h('li', { 'data-key': task.id }, taskLink(task),
+    h('span.meta', {}, `${money(task.estimated_cost_usd)} in ${plural(task.runs, 'run')}`)))));
 
 export const models = (report) => report.models.length > 0 && panel('Models', null, h('table', {},
   h('thead', {}, h('tr', {}, ['Model', ...Object.keys(COLUMNS)].map((name) => h('th', { scope: 'col' }, name)))),
