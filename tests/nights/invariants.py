@@ -62,6 +62,7 @@ class Judge:
             self.night.reviews.judge_call(operation, given)
             self.night.models.judge_call(machine, operation, given)
             self.night.corrections.judge_call(operation, given)
+            self.night.costly.judge_call(operation, given)
             if operation == "fail":
                 is_earned = (machine.name, given["node"]) in self.night.agent.at_fault
                 is_earned = is_earned or self.night.reviews.has_failed_early(machine, given)
@@ -90,6 +91,7 @@ class Judge:
         """Judge and trace a call; return whether it was a write that is worth a fault."""
         night, task = self.night, arguments.get("node", "")
         night.models.note_reply(name, response)
+        night.costly.note_reply(name, arguments, response)
         is_write = OPERATIONS[name].effect == "write"
         if name == "worker_claim" and response.get("data", {}).get("task"):
             task = response["data"]["task"]["id"]

@@ -26,6 +26,7 @@ from tests.mesh.worker.git.projects import ENVIRONMENT
 from tests.nights.changed_checks import ChangedChecks
 from tests.nights.clone_setup import CloneSetup
 from tests.nights.corrections import Corrections
+from tests.nights.costly import Costly
 from tests.nights.draw import Options, draw_tasks
 from tests.nights.faults import FAULTS, draw_faults
 from tests.nights.forge import Forge
@@ -125,6 +126,7 @@ class Night:
         self.corrections = Corrections(self)
         self.refusals = Refusals(self)
         self.limits = Limits(self)
+        self.costly = Costly(self)
         self.machines = [
             Machine(name, self.folder / name / "app", self.folder / name / "cache") for name in "ab"
         ]
@@ -163,6 +165,7 @@ class Night:
             await self.setup.run()
             await self._leave_work()
             await self.limits.start(nursery)
+            await self.costly.start(nursery)
             for machine in self.machines:
                 work = self.models.with_options(self.options.work())
                 nursery.start_soon(self._keep_running, machine, work)

@@ -176,6 +176,7 @@ class Agent:
             self.at_fault.add(key)
             await trio.sleep_forever()
         await night.limits.loop(program)
+        await night.costly.loop(program, task)
         if answer := await night.goal.answer(program) or await night.reverts.answer(program):
             self._answer(program, answer)
             return 0

@@ -20,6 +20,7 @@ class Reverts:
     Attributes:
         conflicts: The task `builder` edits a file of `regret`, so that an agent must help.
         is_dropped: The person cancels the task while or after asking for the revert.
+        verb: The command that is given `--revert`.
         ids: By title.
         shown: What `mesh show` last said of each, if a forge's queue may need a person for it.
     """
@@ -29,6 +30,7 @@ class Reverts:
         self.is_drawn = self.random.random() < 0.35
         self.conflicts = self.random.random() < 0.5 and night.options.agent is not None
         self.is_dropped = self.random.random() < 0.25
+        self.verb = "cancel" if self.is_dropped and night.seed % 4 < 2 else "reopen"
         self.is_open, self.ids, self._asked = self.is_drawn, {}, trio.Event()
         self.shown = {}
 
@@ -56,14 +58,13 @@ class Reverts:
         night, host = self.night, self.random.choice(self.night.machines).host
         await self._ended(host, "builder")
         await self._ended(host, "regret")
-        verb = "cancel" if self.is_dropped and night.seed % 2 else "reopen"
-        asked = await host.do(verb, node=self.ids["regret"], revert=True, reason="Wrong")
+        asked = await host.do(self.verb, node=self.ids["regret"], revert=True, reason="Wrong")
         self.ids[_REVERT] = asked["revert"]["id"]
         self._asked.set()
-        night.log("person", f"reverts regret with {asked['revert']['short']}")
+        night.log("person", f"runs {self.verb} --revert on regret: {asked['revert']['short']}")
         if [task["title"] for task in asked["dependants"]] != ["builder"]:
             night.violate("a revert names the tasks that built on it", asked["dependants"])
-        if self.is_dropped and verb == "reopen":
+        if self.is_dropped and self.verb == "reopen":
             await host.do("cancel", node=self.ids["regret"])
         for title in reversed(self.ids):
             await self._ended(night.machines[0].host, title)

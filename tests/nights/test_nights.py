@@ -46,6 +46,13 @@ def test_the_seeds_draw_every_option_and_fault():
     assert all(len(drawn) > 1 for drawn in values.values())
 
 
+def test_the_seeds_draw_a_costly_task_and_each_way_to_revert(tmp_path):
+    nights = [Night(seed, tmp_path) for seed in range(100)]
+    assert {it.setup.is_drawn for it in nights if it.costly.is_looping} == {False, True}
+    ways = {(it.reverts.verb, it.reverts.is_dropped) for it in nights if it.reverts.is_drawn}
+    assert ways == {("reopen", False), ("reopen", True), ("cancel", True)}
+
+
 @pytest.mark.parametrize("seed", tiered(range(3), quick=0, full=1))
 def test_a_night_replays_exactly_in_another_process(seed):
     def trace(hash_seed):
@@ -202,6 +209,37 @@ def test_all_work_lands_after_the_brake_and_a_hard_budget(tmp_path):
     night.limits.limit, night.limits.brake = 20_000, (8, 10, 1)
     assert night.run().limits.spent >= 20_000
     assert any("stopped" in line and "paused" in line for line in night.trace)
+
+
+def costly_night(folder, tasks):
+    options = {"route": "push", "agent": "custom", "jobs": 1, "merge": False, "until_empty": False}
+    night = Night(0, folder, [], **options)
+    night.planned = [Task(f"t{number}", (), False, False, ()) for number in range(tasks)]
+    night.goal.is_drawn = night.reverts.is_drawn = night.reverts.is_open = False
+    night.costly.is_looping, night.models.fallback = True, None
+    return night
+
+
+@pytest.mark.slow
+def test_a_costly_task_yields_stops_at_its_limit_and_returns_to_its_session(tmp_path):
+    counts = costly_night(tmp_path, 2).run().costly.counts
+    assert counts["stopped"] >= 2 and counts["returned"] >= 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    ("rule", "tasks", "invariant"),
+    [
+        ("run_stops.work_ahead", 2, "a costly task yields"),
+        ("hard_budgets.per_task_micros", 1, "a limit per task holds"),
+        ("claims.awaits_its_machine", 1, "a stopped task returns to its session"),
+    ],
+)
+def test_a_missing_rule_for_costly_tasks_is_noticed(rule, tasks, invariant, tmp_path, monkeypatch):
+    answer = None if rule.endswith("work_ahead") else 0
+    monkeypatch.setattr(f"mesh.features.tasks.{rule}", lambda *_: answer)
+    with pytest.raises(Violation, match=f"^{invariant}"):
+        costly_night(tmp_path, tasks).run()
 
 
 @pytest.mark.full
