@@ -31,6 +31,7 @@ BENCHMARKS = (
     "transfer",
     "consensus",
     "months",
+    "newcomers",
     "finished_tasks",
     "load",
     "revocation",

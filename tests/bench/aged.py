@@ -15,7 +15,7 @@ from typing import Any
 
 from attrs import define, field
 
-from capability import permissions
+from capability import permissions, worknode_id
 from capability.bodies import MEMBER
 from capability.keys import SeedSigner
 from capability.limits import NEVER_MS
@@ -154,5 +154,38 @@ def aged(path: Path, entries: int) -> Path:
             if turn % (entries // MEMBERS // 10) == 0:
                 print(f"  {table.last:,} of {entries:,} entries", file=sys.stderr, flush=True)
         founder.effects += founder.replica.snapshot(least=1)
+        founder.commit()
+    return path
+
+
+def worked(path: Path, tasks: int) -> Path:
+    """Create a home whose project /Jobs has finished *tasks* tasks, at a steady rate until now."""
+    began_ms = wall_ms() - AGE_MS
+    init_mesh(path, "bench", began_ms, node_name="founder")
+    signer, now = SeedSigner(Home.open(path).seed()), Now(0, began_ms)
+    with SqliteStore(path / "mesh.db") as store:
+        founder = Member(store, Replica.load(store, signer=signer, now=now))
+        replica = founder.replica
+
+        def write(*writes: Write) -> None:
+            founder.effects += replica.submit(Submit(1, writes), now) + replica.seal()
+            replica.take_new_entries()
+
+        def create(parent: bytes, kind: str, title: str) -> bytes:
+            key = title.encode()
+            item = worknode_id(parent, 1, key)
+            write(Create(parent, kind, shared_key=key), SetRegister(item, 0, "title", title))
+            return item
+
+        project = create(replica.store.root, "project", "Jobs")
+        for number in range(tasks):
+            passed_ms = AGE_MS * number // tasks
+            now = Now(passed_ms, began_ms + passed_ms)
+            task = create(project, "task", f"Mend the {number}th thing")
+            write(ClaimTask(task, 300_000))
+            write(FinishTask(task, ok=True, account=f"Thing {number} works again"))
+            if number % _COMMIT_EVERY == 0:
+                founder.commit()
+        founder.effects += replica.snapshot(least=1)
         founder.commit()
     return path

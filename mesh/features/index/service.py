@@ -5,6 +5,9 @@ A write to the store only adds an id to a set. The ids move to a queue in the in
 a few seconds later or before a query. Periodic jobs read the index as it is (`lagging_index`). The
 queue is committed with the checkpoint, so a rebuild continues after a restart. If the file cannot
 be written, the index is kept in memory instead.
+
+A rebuild queues finished items apart, as *history*. Budgets and rates move those of their period
+among the changes (`covers`). A node that only works on tasks indexes the rest on demand.
 """
 
 from __future__ import annotations
@@ -14,7 +17,7 @@ import sqlite3
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import accumulate, chain, islice
 from math import inf
 from pathlib import Path
 from typing import Any, Final
@@ -23,7 +26,7 @@ import trio
 
 from capability.ids import WORKNODE_BYTES, WorknodeId
 from crdt.errors import CodecError
-from crdt.hlc import milliseconds
+from crdt.hlc import milliseconds, pack
 from mesh.core.effects import Log
 from mesh.core.errors import MeshError, NotHereYet, Unavailable
 from mesh.core.progress import REPORT_EVERY, report_progress
@@ -32,8 +35,10 @@ from mesh.features.index.items import ANY_NAME, Actor, Item, ItemReader, State, 
 from mesh.features.index.tables import Facts, Previous, Tables, schema
 from mesh.node.node import Node
 from mesh.node.polling import poll
+from mesh.operations import provisional
 from mesh.operations.context import Context
 from mesh.operations.timeslice import TimeSlices
+from mesh.replica.transient import is_ephemeral
 from mesh.storage.index_file import NAME, IndexReset, delete_index, is_damage, open_index
 from mesh.worknode.store import PROGRESS, Store
 
@@ -45,6 +50,9 @@ PATIENCE_S: Final = 1.0
 _QUIET_S: Final = 60.0
 #: Queued Worknodes that any query waits for: about a second of work.
 SHORT_QUEUE: Final = 2_000
+#: Worknodes that `covers` indexes without yielding, in a quarter of a second, and that it queues.
+BLOCKING_ITEMS_MAX: Final = 512
+BLOCKING_QUEUED_MAX: Final = 4_096
 #: How long a query to a running node waits for a rebuild; less than its client waits for it.
 REBUILD_WAIT_S_MAX: Final = 20.0
 #: Worknodes that are indexed between two checks of the clock, and between two commits.
@@ -64,6 +72,7 @@ class Index:
         self.node = node
         #: Held by a query that yields, so that no row changes while it reads.
         self.read_lock = trio.Lock()
+        self._cover_lock = trio.Lock()
         self._home: Path | None = node.home.path
         self._tables: Tables | None = None
         self._store: Store | None = None
@@ -72,7 +81,14 @@ class Index:
         self._basis = b""
         self._kinds: tuple[tuple[str, int], ...] = ()
         #: Fills the queue after opening. No checkpoint is written until it is exhausted.
-        self._opening: Iterator[None] | None = None
+        #: Each step yields the number of items or entries that it has read.
+        self._opening: Iterator[int] | None = None
+        #: History that changed after this time is among the changes, once `_opening` is exhausted.
+        self._covered_ms: float = inf
+        #: Whether `covers` has left work to `complete_cover`.
+        self.is_cover_pending = False
+        #: Whether the background service indexes the history of a rebuild.
+        self.wants_history = False
         self._checked_n = 0
         self._written = 0
         #: Called after each write, with the Worknode, its item and the row that it replaced.
@@ -117,10 +133,6 @@ class Index:
             raise IndexReset("the search index is being rebuilt", hint="try again")
         return self._tables
 
-    def is_indexed(self, node: WorknodeId) -> bool:
-        """Whether the item *node* has a row in the search index, even an outdated one."""
-        return bool(self.rows("SELECT 1 FROM item WHERE id = ?", node))
-
     def duplicates(self) -> int:
         """Count the tasks that were worked on more than once."""
         return int(self.rows("SELECT count(*) FROM item WHERE is_duplicated")[0][0])
@@ -162,8 +174,9 @@ class Index:
     def _unindexed(self) -> set[WorknodeId] | None:
         """Return the items whose index rows may be outdated; None if too many or on an error."""
         try:
-            self.open_now()
-            if len(self._changed) > SHORT_QUEUE or not self._queue_is_short():
+            is_open = self._open_quickly()
+            if not is_open or len(self._changed) > SHORT_QUEUE or not self._queue_is_short():
+                self.wants_history = True
                 return None
             due = [node for (node,) in self.rows("SELECT id FROM due")]
         except IndexReset:
@@ -174,36 +187,67 @@ class Index:
 
     # -- updating -------------------------------------------------------------------------------
 
-    def open_now(self) -> None:
+    def _open_quickly(self) -> bool:
+        """Open the index and fill its queue, without yielding. Return False if much is left."""
+        with self._guarded():
+            self._attach()
+            if any(read > BLOCKING_QUEUED_MAX for read in accumulate(self._opening or ())):
+                return False
+            self._opening = None
+        return True
+
+    def covers(self, since_ms: int, *, may_lag: bool = False) -> bool:
         """
-        Open the search index synchronously, and queue the items that need indexing.
+        Index the items that changed after *since_ms* without yielding, if that is quick.
+
+        Otherwise return False, and note that the caller's reading is provisional. With *may_lag*,
+        the latest changes are left to the background service.
 
         Raises IndexReset if the index fails and is discarded.
         """
         with self._guarded():
             self._attach()
-            for _ in self._opening or ():
-                pass
-            self._opening = None
+            if since_ms < self._covered_ms:
+                self._covered_ms = since_ms
+                self._opening = chain(self._opening or (), self._promote_history(since_ms))
+            elif may_lag and self.may_lag and not self.is_cover_pending:
+                return True
+            # A search asks for each of its tasks, so only the first attempt may cost anything.
+            if not self.is_cover_pending and self._open_quickly() and self._index_quickly():
+                return True
+        self.is_cover_pending = True
+        provisional.note({"adding up the runs of its budgets and rates": self.complete_cover})
+        return False
 
-    def refresh_now(self, is_needed: Callable[[WorknodeId], bool], after_seq: int | None) -> int:
-        """
-        Index changed items synchronously, blocking the event loop. Call `open_now` first.
+    def _index_quickly(self) -> bool:
+        self._enqueue_volatile()
+        query = "SELECT seq, id FROM due WHERE seq > 0 ORDER BY seq LIMIT ?"
+        due = self.rows(query, BLOCKING_ITEMS_MAX + 1)
+        if len(due) > BLOCKING_ITEMS_MAX:
+            return False
+        if due:
+            self._index(due)
+        return True
 
-        If the queue is long, only items that satisfy *is_needed* and come after the queue position
-        *after_seq* are indexed.
+    async def complete_cover(self) -> None:
+        """Do in time slices what `covers` has left. It can be cancelled and resumed."""
+        # Each waiting agent would otherwise take a slice of its own before any other call.
+        async with self._cover_lock:
+            if self.is_cover_pending:
+                await _refresh(self.node, history=False)
+                self.is_cover_pending = False
 
-        Returns:
-            The *after_seq* for the next call.
-        """
-        query = "SELECT seq, id FROM due WHERE seq > ? ORDER BY seq LIMIT ?"
-        with self._guarded():
-            last_seq, is_short = self._enqueue_volatile(), self._queue_is_short()
-            seq = _FIRST_SEQ if is_short or after_seq is None else after_seq
-            while due := self.rows(query, seq, _QUEUED_AT_ONCE):
-                self._index([row for row in due if is_short or is_needed(row[1])])
-                seq = due[-1][0]
-        return last_seq
+    def _promote_history(self, since_ms: int) -> Iterator[int]:
+        """Move the history that may have changed after *since_ms* among the changes."""
+        if not self.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
+            return
+        records = self.node.replica.store.worknodes
+        evicted = records.finished.changed_since(pack(max(0, since_ms), 0))
+        recent = chain(evicted, records.resident())
+        query = "SELECT 1 FROM due WHERE id = ? AND seq < 0"
+        while nodes := list(islice(recent, _QUEUED_AT_ONCE)):
+            self._open_tables().enqueue([node for node in nodes if self.rows(query, node)])
+            yield len(nodes)
 
     async def refresh(
         self, slices: TimeSlices, *, history: bool = True, if_short: bool = False, rounds: int
@@ -365,6 +409,7 @@ class Index:
         self._basis, self._checked_n = global_digest(replica), 0
         self._overlaid.clear()
         self.generation += 1
+        self._covered_ms = inf
         self._tables = Tables(open_index(self._home, schema()))
         stored = self.rows("SELECT data FROM checkpoint")
         with suppress(CodecError, LookupError, TypeError):  # It is missing or damaged.
@@ -376,13 +421,13 @@ class Index:
             self._tables = Tables(open_index(self._home, schema()))
         self._kinds, self._opening = kinds_of(replica), self._enqueue_all()
 
-    def _catch_up(self, checkpoint: Checkpoint) -> Iterator[None]:
+    def _catch_up(self, checkpoint: Checkpoint) -> Iterator[int]:
         replica, tables = self.node.replica, self._open_tables()
         last = replica.table.last
         try:
             for nodes in checkpoint.changed(replica, last):
                 tables.enqueue(nodes)
-                yield
+                yield 1
         except NotHereYet:
             yield from self._enqueue_all()
         if last > checkpoint.last or checkpoint.waiting:
@@ -391,24 +436,26 @@ class Index:
                 stored = self.rows("SELECT parent FROM item WHERE id = ?", node)
                 if stored != [(replica.store.parent(node),)] or _moved_twice(replica.store, node):
                     tables.enqueue((node,))
-                yield
+                yield 1
 
-    def _enqueue_all(self) -> Iterator[None]:
+    def _enqueue_all(self) -> Iterator[int]:
         store, tables = self.node.replica.store, self._open_tables()
         unfinished = iter([store.root, *store.unfinished()])
-        packed = bytearray()
-        for node in store.worknodes:
-            packed += node
+        everything = chain(iter(store.worknodes.finished), store.worknodes.resident())
         while nodes := list(islice(unfinished, _QUEUED_AT_ONCE)):
             tables.enqueue(nodes)
-            yield
+            yield len(nodes)
+        packed = bytearray()
+        while nodes := list(islice(everything, _QUEUED_AT_ONCE)):
+            packed += b"".join(nodes)
+            yield len(nodes)
         # The latest tasks come first, because `prime` shows them. Ascending order fills pages best.
         split = max(0, len(packed) - _QUEUED_AT_ONCE * WORKNODE_BYTES)
         starts = chain(range(split, len(packed), WORKNODE_BYTES), range(0, split, WORKNODE_BYTES))
         rows = enumerate((bytes(packed[at : at + WORKNODE_BYTES]) for at in starts), -len(packed))
         while some := list(islice(rows, _QUEUED_AT_ONCE)):
             tables.enqueue_history(some)
-            yield
+            yield len(some)
 
     @contextmanager
     def _guarded(self) -> Iterator[None]:
@@ -512,6 +559,7 @@ async def current_index(node: Node, *, history: bool = True) -> Index:
         Unavailable: A rebuild takes too long to wait for. It continues in the background.
     """
     index = index_of(node)
+    index.wants_history |= history
     with trio.move_on_after(REBUILD_WAIT_S_MAX if history and index.is_maintained else inf):
         await _refresh(node, history=history)
         return index
@@ -526,13 +574,15 @@ async def ready_index(node: Node) -> Index | None:
     return index_of(node) if await _refresh(node, if_short=True) else None
 
 
-async def lagging_index(node: Node) -> Index | None:
+async def lagging_index(node: Node, *, history: bool = True) -> Index | None:
     """
     Return *node*'s search index for a periodic job, without the changes of the last few seconds.
 
     Return None if it is not open yet. Only a node that runs no index service updates it here.
+    With *history*, the service is asked to index the history of a rebuild, too.
     """
     index = index_of(node)
+    index.wants_history |= history
     if not index.may_lag:
         return await ready_index(node)
     return index if index.is_open else None
@@ -540,7 +590,10 @@ async def lagging_index(node: Node) -> Index | None:
 
 async def index_for(context: Context) -> Index | None:
     """Return `ready_index` to a caller's operation, and `lagging_index` to the node's own jobs."""
-    return await (ready_index if context.operation else lagging_index)(context.node)
+    if not context.operation:
+        return await lagging_index(context.node, history=False)
+    index_of(context.node).wants_history = True
+    return await ready_index(context.node)
 
 
 async def _refresh(node: Node, *, history: bool = True, if_short: bool = False) -> bool:
@@ -556,13 +609,17 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
     """
     Index changes in the background until cancelled, so that queries need not wait.
 
-    With *only_if_used*, nothing is done until a query has created the index.
+    With *only_if_used*, nothing is done until a query has created the index. Such a node, like an
+    ephemeral one, indexes history only once a query has needed it.
     """
     index = index_of(node)
     index.is_maintained, index.is_followed = not only_if_used, True
 
     async def step() -> float | None:
         began_s = trio.current_time()
+        is_member = node.replica.entry_store.ledger.is_member(node.node_key)
+        if is_member and not only_if_used and not is_ephemeral(node.replica, node.node_key):
+            index.wants_history = True
         with suppress(IndexReset):
             if node.replica.entry_store.is_behind:
                 index.purge()
@@ -570,7 +627,7 @@ async def keep_indexed(node: Node, *, only_if_used: bool = False) -> None:
                 slices = partial(TimeSlices, node, is_background=True, is_deferrable=True)
                 # Changes keep coming, whereas the history of a rebuild can wait.
                 await index.refresh(slices(patience_s=PATIENCE_S), history=False, rounds=1)
-                if index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
+                if index.wants_history and index.rows("SELECT 1 FROM due WHERE seq < 0 LIMIT 1"):
                     await index.refresh(slices(), rounds=1)
             took_s = trio.current_time() - began_s
             # A full pause after a long pass would make the next one longer still.

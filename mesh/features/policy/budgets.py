@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final, Literal, NotRequired, TypedDict
 
 from capability.ids import WorknodeId
 from capability.permissions import WRITE
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Denied, Precondition, Unavailable, UsageError
 from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister, Write
 from mesh.features.agents.authority import permission_filter
@@ -38,6 +39,7 @@ from mesh.features.policy.spending import (
     is_hard,
     spending_on,
 )
+from mesh.operations import provisional
 from mesh.operations.args import (
     BudgetRemoveArgs,
     BudgetSetArgs,
@@ -133,6 +135,9 @@ async def set_(context: Context, args: BudgetSetArgs) -> BudgetView:
     else:
         writes = budget_registers.soft_writes(store, subtree, {**kept, **named})
     await _store(context, writes)
+    # The budget is set, so a long wait for its spending must not fail the call.
+    with suppress(Unavailable):
+        await provisional.exactly(context, lambda: spending_on(context.node, subtree))
     _warn_of_unknown_cost(context, subtree)
     return budgets_on(context, subtree)[0]
 

@@ -7,10 +7,11 @@ from contextlib import suppress
 from typing import Final, TypedDict
 
 from capability.ids import WorknodeId
-from mesh.core.errors import Denied, UsageError
+from mesh.core.errors import Denied, Unavailable, UsageError
 from mesh.core.workers import is_job_session
 from mesh.core.writes import SetRegister
 from mesh.features.policy.starts import RATE, Rate, Starts, rate_of, rates_on
+from mesh.operations import provisional
 from mesh.operations.args import BudgetRateArgs
 from mesh.operations.context import Context
 from mesh.worknode.names import WorknodeRef, reference
@@ -72,6 +73,9 @@ async def rate(context: Context, args: BudgetRateArgs) -> list[RateView]:
     if wanted != rate_of(context.node.replica.store, subtree):
         stored = wanted and {"starts": wanted.starts, "period_s": wanted.period_s}
         await context.submit([SetRegister(subtree, *RATE, from_json(stored))])
+    # The rate is set, so a long wait for its starts must not fail the call.
+    with suppress(Unavailable):
+        return await provisional.exactly(context, lambda: rate_views(context, subtree))
     return rate_views(context, subtree)
 
 

@@ -4,7 +4,8 @@ Budgets and what has been spent against them.
 A budget limits the runs, tokens or money of a subtree within a rolling period. Spending is derived
 from the claims and usage reports in the replica, so every node computes it for itself. It is added
 up from the index when a budget is first needed or a subtree moves, and then follows the index's
-changes. Archived tasks still count.
+changes. Archived tasks still count. While the index lacks much of the period, the last known
+spending stands in for it (`mesh.operations.provisional`).
 """
 
 from __future__ import annotations
@@ -90,6 +91,8 @@ class Spending:
     shares: tuple[Share, ...] = ()
     #: Whether this member is apart without a share, and so may spend nothing.
     is_cut_off: bool = False
+    #: Whether the node is still adding it up. No run may start, and the amounts may be outdated.
+    is_provisional: bool = False
 
     @property
     def share(self) -> float:
@@ -172,8 +175,7 @@ class _Window:
     since_ms: int = -1
     #: None if it has to be added up again.
     used: Amounts | None = None
-    #: The position in the index's queue up to which the subtree is indexed.
-    seq: int | None = None
+    last_known: Spending | None = None
 
     def contains(self, store: Store, node: WorknodeId, scope: WorknodeId | None) -> bool:
         return node == self.subtree or (scope is not None and is_within(store, scope, self.subtree))
@@ -222,9 +224,23 @@ class _Ledger:
     def _spending(
         self, window: _Window, budget: Budget, since_ms: int, *, may_lag: bool
     ) -> Spending:
-        node, subtree = self._index.node, window.subtree
+        index = self._index
+        is_known = window.used is not None and self._generation == index.generation
         # Running totals are added to what the log has, so the index must have all of that.
-        used = self._used(window, since_ms, may_lag=may_lag and not budget.is_hard)
+        may_lag = may_lag and is_known and not budget.is_hard
+        if index.covers(since_ms, may_lag=may_lag):
+            spending = self._exact(window, budget, since_ms)
+            # The shares of machines that are apart may have needed an earlier period.
+            if not index.is_cover_pending:
+                window.last_known = spending
+                return spending
+        known = window.last_known
+        if known is None or known.budget != budget:
+            known = Spending(window.subtree, budget, known.used if known else Amounts())
+        return evolve(known, is_provisional=True)
+
+    def _exact(self, window: _Window, budget: Budget, since_ms: int) -> Spending:
+        node, subtree, used = self._index.node, window.subtree, self._used(window, since_ms)
         if not budget.is_hard:
             return Spending(subtree, budget, used)
         more = [
@@ -243,25 +259,16 @@ class _Ledger:
     def _freed_since(self, window: _Window, at_ms: int) -> dict[str, int]:
         """Return what was within the budget's period at *at_ms*, and has left it since."""
         past = evolve(window, used=Amounts())
-        if window.period_s:
+        if window.period_s and self._index.covers(at_ms - 1_000 * window.period_s):
             past.add_period(self._index, at_ms - 1_000 * window.period_s, window.since_ms, 1)
         return (past.used or Amounts()).by_unit(is_hard=True)
 
-    def _used(self, window: _Window, since_ms: int, *, may_lag: bool) -> Amounts:
-        index, store = self._index, self._index.node.replica.store
-        index.open_now()
+    def _used(self, window: _Window, since_ms: int) -> Amounts:
+        index = self._index
         if self._generation != index.generation:
             self._generation = index.generation
             self._invalidate()
-
-        def is_needed(node: WorknodeId) -> bool:
-            # An item that is outside now may have been inside when it was indexed.
-            return is_within(store, node, window.subtree) or index.is_indexed(node)
-
-        if window.used is not None and not (may_lag and index.may_lag):
-            window.seq = index.refresh_now(is_needed, window.seq)
         if window.used is None:
-            window.seq = index.refresh_now(is_needed, None)
             window.used, window.since_ms = Amounts(), since_ms
             window.add_period(index, since_ms, INT_MAX, 1)
         elif since_ms > window.since_ms:

@@ -74,9 +74,8 @@ class _Window:
     """The starts within the period of one rate, by their wall time in ms."""
 
     rate: Rate
-    #: The generation of the index, and the position in its queue up to which it has been read.
+    #: The generation of the index from which it was read.
     generation: int
-    seq: int
     in_order: list[tuple[int, WorknodeId]] = field(factory=list)
     by_task: defaultdict[WorknodeId, list[int]] = field(factory=lambda: defaultdict(list))
 
@@ -124,7 +123,7 @@ class Starts:
         return node.services.get(cls, lambda: cls(node))
 
     def count(self, rate: Rate) -> int:
-        """Count the starts within the period of *rate*."""
+        """Count the starts within the period of *rate*. Until they are indexed, it is reached."""
         # First a damaged file is replaced, and then an unwritable one.
         for _ in range(2):
             with suppress(IndexReset):
@@ -139,22 +138,17 @@ class Starts:
         return (min((ms for ms in waits_ms if ms > 0), default=math.inf) + 1) / 1_000
 
     def _count(self, rate: Rate) -> int:
-        index, store = index_of(self.node), self.node.replica.store
-        index.open_now()
-
-        def is_needed(item: WorknodeId) -> bool:
-            return is_within(store, item, rate.subtree) or index.is_indexed(item)
-
+        index = index_of(self.node)
+        if not index.covers(self.node.now().wall_ms - 1_000 * rate.period_s):
+            return rate.starts
         window = self._windows.get(rate.subtree)
-        if window is not None and (window.rate, window.generation) == (rate, index.generation):
-            window.seq = index.refresh_now(is_needed, window.seq)
-        else:
-            window = self._read(index, rate, index.refresh_now(is_needed, None))
+        if window is None or (window.rate, window.generation) != (rate, index.generation):
+            window = self._read(index, rate)
         window.expire(self.node.now().wall_ms)
         return len(window.in_order)
 
-    def _read(self, index: Index, rate: Rate, seq: int) -> _Window:
-        window, now_ms = _Window(rate, index.generation, seq), self.node.now().wall_ms
+    def _read(self, index: Index, rate: Rate) -> _Window:
+        window, now_ms = _Window(rate, index.generation), self.node.now().wall_ms
         # The index dates a run from its last report. That errs on the safe side, for one period,
         # and saves reading every finished task from disk.
         for task, scope, at_ms in index.rows(_RECENT, max(-1, now_ms - 1_000 * rate.period_s)):

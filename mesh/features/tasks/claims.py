@@ -69,6 +69,7 @@ from mesh.node.first_sync import (
     missing_entries,
     require_caught_up,
 )
+from mesh.operations import provisional
 from mesh.operations.args import (
     ClaimArgs,
     ReadyArgs,
@@ -117,13 +118,18 @@ async def ready(
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         try:
-            return await claim_best(context, task_filter, options, will_retry=args["waits"])
+            with provisional.readings() as missing:
+                task = await claim_best(context, task_filter, options, will_retry=args["waits"])
         except CatchingUp:
             if not args["waits"]:
                 raise
             # A polling loop would end at an error. It asks `backlog` whether work remains.
             context.warn(REASON)
             return None
+        # A provisional reading repeats this call, which must not claim a second task.
+        if task is None:
+            provisional.note(missing)
+        return task
     if missing_entries(context.node):
         context.warn(REASON)
     if args["brief"] and not args["explain"]:
@@ -164,10 +170,11 @@ async def claim_best(
     warn_if_unable_to_validate(context, task_filter)
     head_starts = None if on_head_start is None else node.services.get(HeadStarts)
     choose = partial(_best, context, head_starts, will_retry=will_retry, is_stealing=is_stealing)
+    select = partial(_select, context, task_filter, choose, will_retry=will_retry)
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
         await require_caught_up(node, may_wait=may_wait)
-        task, pause = _select(context, task_filter, choose, will_retry=will_retry)
+        task, pause = select() if will_retry else await provisional.exactly(context, select)
         if task is None:
             now_ms = node.now().mono_ms
             node.waiting.found_none(session, now_ms)
@@ -292,7 +299,7 @@ async def claim(context: Context, args: ClaimArgs) -> WorkView:
         await require_caught_up(context.node)
     task_id = resolve(context.node.replica, args["node"])
     _reject_manually_started(context, task_id)
-    if error := _limit_error(context, task_id):
+    if error := await provisional.exactly(context, lambda: _limit_error(context, task_id)):
         raise error
     await _claim(context, task_id, ClaimOptions(offline=args["offline"], branch=args["branch"]))
     return work_view(context, task_id)

@@ -120,6 +120,8 @@ def over_budget(context: Context, task_id: WorknodeId) -> Obstacle | None:
     unless an agent reviews it.
     """
     budgets = [] if is_free(context, task_id) else spending_on(context.node, task_id)
+    if unknown := tuple(spending.subtree for spending in budgets if spending.is_provisional):
+        return Obstacle(WaitReason.BUDGET, "waits while this node adds up the budget of", unknown)
     hard = [spending for spending in budgets if spending.budget.is_hard]
     if hard and (obstacle := hard_obstacle(context, task_id, hard)):
         return obstacle

@@ -7,9 +7,9 @@ It also publishes where its workers work, which gives this machine its shares of
 from __future__ import annotations
 
 from contextlib import suppress
-from functools import partial
 from typing import Final, TypedDict
 
+import trio
 from attrs import asdict
 
 from capability.ids import WorknodeId
@@ -21,6 +21,7 @@ from mesh.core.workers import ClaimState
 from mesh.features.agents.authority import permission_filter
 from mesh.features.agents.registry import profile_writes
 from mesh.features.agents.usage import Reported, report_write
+from mesh.features.index.service import index_of
 from mesh.features.policy.budget_shares import WORKERS, BudgetShares, silence_s_max, workers_of
 from mesh.features.policy.budgets import usage_report
 from mesh.features.policy.running_totals import LOG_MS, Reading, RunningTotals
@@ -133,8 +134,17 @@ async def meter(context: Context, args: WorkerMeterArgs) -> Allowance:
 
 
 async def keep_metering(node: Node) -> None:
-    """Run until cancelled."""
-    await poll(node, "metering", partial(settle, node), _PASS_S)
+    """Run until cancelled. This also finishes adding up budgets for which no call waits."""
+
+    async def step() -> float | None:
+        await settle(node)
+        index = index_of(node)
+        if index.is_cover_pending:
+            with trio.move_on_after(_PASS_S):
+                await index.complete_cover()
+        return 0 if index.is_cover_pending else None
+
+    await poll(node, "metering", step, _PASS_S)
 
 
 async def settle(node: Node) -> None:

@@ -19,6 +19,7 @@ from mesh.features.tasks.eligibility import TaskFilter
 from mesh.features.tasks.hard_budgets import hard_spending, is_costly, is_free, whole_limits
 from mesh.features.tasks.precedence import work_ahead
 from mesh.features.tasks.ready import offers
+from mesh.operations import provisional
 from mesh.operations.context import Context
 from mesh.worknode import stops
 from mesh.worknode.names import short_id
@@ -48,6 +49,12 @@ class Jobs:
 
 def stop_reason(context: Context, task: WorknodeId) -> str | None:
     """Return why the caller's run of *task* must stop now. Exclusive tasks finish."""
+    # A worker that waited for exact spending could not learn of the brake meanwhile.
+    with provisional.readings():
+        return _stop_reason(context, task)
+
+
+def _stop_reason(context: Context, task: WorknodeId) -> str | None:
     node = context.node
     if node.replica.store.worknodes[task].is_exclusive:
         return None

@@ -41,6 +41,7 @@ from mesh.features.tasks.running_commands import RunningCommands
 from mesh.features.tasks.trust import LocalTrust
 from mesh.node.first_sync import REASON, CatchingUp, catch_up, is_catching_up
 from mesh.node.subscriptions import Subscription
+from mesh.operations import provisional
 from mesh.operations.args import (
     WorkerClaimArgs,
     WorkerRecallArgs,
@@ -172,25 +173,37 @@ class _Waiter:
         self.queue.waiters.add(self)
         self.keeps_looking = self.deadline_s > trio.current_time()
         try:
-            while (claimed := await self._claim_once_caught_up(task_filter)) is None:
-                if self.args["until_empty"] and _is_empty(self.context, task_filter):
+            while True:
+                with provisional.readings() as missing:
+                    if (claimed := await self._claim_once_caught_up(task_filter)) is not None:
+                        return claimed
+                    is_empty = self.args["until_empty"] and _is_empty(self.context, task_filter)
+                if missing:
+                    await self._wait_for(missing)
+                elif is_empty:
                     return {"task": None, "empty": True}
-                await self._wait(line)
+                else:
+                    await self._wait(line)
                 if trio.current_time() >= self.deadline_s:
                     return {"task": None, "empty": False}
         finally:
             self._turn.close()
             self.queue.waiters.discard(self)
-        return claimed
+
+    async def _wait_for(self, missing: provisional.Missing) -> None:
+        """Wait until budgets are added up, but look for tasks outside of them now and then."""
+        self._sleep = trio.move_on_at(min(self.deadline_s, trio.current_time() + _FOLLOWER_POLL_S))
+        with self._sleep:
+            await provisional.finish(missing)
 
     async def _claim_once_caught_up(self, task_filter: TaskFilter) -> WorkerClaim | None:
         """Like `claim`, but wait a while for what the node has missed, or else end the request."""
         while not self._is_recalled:
+            self._sleep = trio.CancelScope()
             with suppress(CatchingUp):
                 return await self.claim(task_filter)
-            self._sleep = trio.CancelScope()
             with self._sleep:
-                if not self._is_recalled and not await catch_up(self.context.node, _CATCH_UP_S):
+                if not await catch_up(self.context.node, _CATCH_UP_S):
                     self.context.warn(REASON)
                     break
         return {"task": None, "empty": False}

@@ -82,3 +82,12 @@ async def test_a_port_in_use_does_not_spend_the_ticket(tmp_path, join):
                 pass
         async with join(ticket, home=tmp_path / "other") as session:
             assert (await session.ask("status"))["member"]
+
+
+@pytest.mark.full
+async def test_a_read_of_the_history_waits_for_the_log(tmp_path, join, monkeypatch):
+    monkeypatch.setattr(backfill, "START_DELAY_MS", 500)
+    async with mesh_of(tmp_path) as members:
+        task = await members.anna.new("deploy")
+        async with join(await invite(members.anna, ephemeral=True)) as session:
+            assert "deploy" in str(await session.ask("history", node=task))

@@ -27,7 +27,7 @@ async def test_a_brief_updates_the_search_index_only_after_a_decision(tmp_path):
         await anna.do("brief", node=await anna.new("first"))
         task = await anna.new("second")
         assert (await anna.do("brief", node=task))["decisions"] == []
-        assert not index.is_indexed(id_bytes(task))
+        assert not index.rows("SELECT 1 FROM item WHERE id = ?", id_bytes(task))
         await anna.do("create", title="Use tabs", kind="decision", set=[["status", "accepted"]])
         assert [one["title"] for one in (await anna.do("brief", node=task))["decisions"]] == [
             "Use tabs"

@@ -1,0 +1,77 @@
+"""
+Provisional readings, by which synchronous rules avoid long work on the event loop.
+
+A rule that cannot get a figure quickly, such as a budget's spending during a rebuild of the index,
+uses a safe substitute and calls `note`. A caller that needs the exact answer then does the missing
+work in time slices and repeats its computation. All other callers keep the substitute.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Final, TypeVar
+
+import trio
+
+from mesh.node.first_sync import CatchingUp
+from mesh.operations.context import Context
+
+Result = TypeVar("Result")
+#: By what the node is still doing: the function that finishes it.
+Missing = dict[str, Callable[[], Awaitable[None]]]
+
+#: How long a call to a running node waits; less than its client waits for it.
+WAIT_S_MAX: Final = 20.0
+_MISSING: Final[ContextVar[Missing | None]] = ContextVar("missing", default=None)
+
+
+def note(missing: Missing) -> None:
+    """Tell the innermost `readings` block, if any, that a reading was provisional."""
+    if (known := _MISSING.get()) is not None:
+        known.update(missing)
+
+
+@contextmanager
+def readings() -> Iterator[Missing]:
+    """Collect what the readings of a block were missing. Outer blocks do not learn of it."""
+    missing: Missing = {}
+    token = _MISSING.set(missing)
+    try:
+        yield missing
+    finally:
+        _MISSING.reset(token)
+
+
+async def finish(missing: Missing) -> None:
+    for work in missing.values():
+        await work()
+
+
+async def exactly(context: Context, compute: Callable[[], Result | Awaitable[Result]]) -> Result:
+    """
+    Repeat *compute* until none of its readings is provisional.
+
+    Raises:
+        CatchingUp: The missing work takes too long. It continues in the background.
+    """
+    deadline_s, warnings = trio.current_time() + WAIT_S_MAX, len(context.warnings)
+    while True:
+        with readings() as missing:
+            result = compute()
+            if isinstance(result, Awaitable):
+                result = await result
+        if not missing:
+            return result
+        del context.warnings[warnings:]
+        with trio.CancelScope() as scope:
+            if context.is_running:
+                scope.deadline = deadline_s
+            await trio.lowlevel.checkpoint()
+            await finish(missing)
+        if scope.cancelled_caught:
+            raise CatchingUp(
+                f"the node is still {' and '.join(missing)}", hint="try again in a minute"
+            )
+        await context.node.settled()

@@ -1,0 +1,117 @@
+"""Budgets and rates index only their period, and never much of it without yielding."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+from attrs import evolve
+
+from mesh.core.errors import Unavailable
+from mesh.features.index import service
+from mesh.features.policy.spending import spending_on
+from mesh.features.tasks.metering import keep_metering
+from mesh.node import clock
+from mesh.operations import provisional
+from mesh.worknode.text import id_bytes
+from tests.mesh.features.index.workload import evict
+from tests.mesh.features.members import Member, mesh_of, until
+
+SECRET = "zq7xkj9wv3secret"
+RECENT = 5
+
+
+async def run_tasks(member: Member, count: int) -> list[str]:
+    tasks = [await member.new(f"job {number}", under="/Jobs") for number in range(count)]
+    for task in tasks:
+        await member.do("claim", "agent", node=task)
+        await member.do("done", "agent", node=task)
+    await evict(member)
+    return tasks
+
+
+def is_indexed(member: Member, task: str) -> bool:
+    query = "SELECT 1 FROM item WHERE id = ?"
+    return bool(service.index_of(member.node).rows(query, id_bytes(task)))
+
+
+@pytest.fixture
+def redacted(tmp_path, monkeypatch):
+    """A member with one old run, recent ones and a limit, whose index a redaction has discarded."""
+
+    @asynccontextmanager
+    async def opened(operation: str = "budget_set", **limit):
+        monkeypatch.setattr(clock, "_offset_ms", -3 * 86_400_000)
+        async with mesh_of(tmp_path) as mesh:
+            anna = Member(evolve(mesh.anna.context, has_listener=True))
+            await anna.new("Jobs", kind="project")
+            (old,) = await run_tasks(anna, 1)
+            monkeypatch.setattr(clock, "_offset_ms", 0)
+            await run_tasks(anna, RECENT)
+            await anna.new("next", under="/Jobs")
+            await anna.do(operation, node="/Jobs", **limit)
+            await anna.do("redact", node=await anna.new(SECRET, under="/Jobs"), secret=SECRET)
+            monkeypatch.setattr(service, "BLOCKING_ITEMS_MAX", RECENT - 1)
+            monkeypatch.setattr(service, "SHORT_QUEUE", 0)
+            yield anna, old, mesh.nursery
+
+    return opened
+
+
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("room", [0, 2])
+@pytest.mark.parametrize("is_rate", [False, True])
+async def test_a_claim_waits_for_the_period_alone(redacted, is_rate, room, waits):
+    limit = {"runs": RECENT + room, "hard": True}
+    if is_rate:
+        limit = {"operation": "budget_rate", "rate": f"{RECENT + room}/1d"}
+    async with redacted(**limit) as (anna, old, _):
+        assert bool(await anna.do("ready", "agent", claim=True, waits=waits)) == bool(room)
+        assert (await anna.do("backlog"))["claimed"] == bool(room)
+        assert not is_indexed(anna, old)
+
+
+async def test_a_worker_does_not_take_the_wait_for_an_empty_queue(redacted):
+    async with redacted(runs=9) as (anna, _, _):
+        assert not (await anna.do("worker_claim", "job", until_empty=True, seconds=0))["empty"]
+        assert (await anna.do("worker_claim", "job", until_empty=True, seconds=20))["task"]
+
+
+async def test_a_rule_gets_the_last_known_spending_until_the_node_has_added_it_up(redacted):
+    async with redacted(runs=9, per="total") as (anna, old, nursery):
+        (spending,) = spending_on(anna.node, id_bytes(old))
+        assert spending.is_provisional and spending.used.runs == RECENT + 1
+        assert not service.index_of(anna.node).rows("SELECT 1 FROM item")
+        nursery.start_soon(keep_metering, anna.node)
+        exact = evolve(spending, is_provisional=False)
+        await until(lambda: spending_on(anna.node, id_bytes(old)) == [exact])
+
+
+async def test_a_longer_period_adds_the_older_runs(redacted):
+    async with redacted(runs=9) as (anna, _, _):
+        assert (await anna.do("budget_show"))[0]["used"]["runs"] == RECENT
+        weekly = await anna.do("budget_set", node="/Jobs", runs=9, per="week")
+        assert weekly["used"]["runs"] == RECENT + 1
+
+
+async def test_a_long_wait_fails_reads_of_the_budget_and_no_result(redacted, monkeypatch):
+    monkeypatch.setattr(provisional, "WAIT_S_MAX", 0.01)
+    async with redacted(runs=9, hard=True) as (anna, _, _):
+        monkeypatch.setattr(service.Index, "complete_cover", staticmethod(trio.sleep_forever))
+        for operation in ("budget_show", "ready", "backlog"):
+            with pytest.raises(Unavailable):
+                await anna.do(operation)
+        done = await anna.do("done", node="/Jobs/next", claim_next=True)
+        assert done["status"] == "completed" and done["next_waits"]
+
+
+async def test_an_embedded_node_indexes_history_only_for_a_query(redacted, monkeypatch):
+    monkeypatch.setattr(service, "PERIOD_S", 0.01)
+    async with redacted(runs=9) as (anna, old, nursery):
+        nursery.start_soon(lambda: service.keep_indexed(anna.node, only_if_used=True))
+        for title in ("one", "two"):
+            task = await anna.new(title)
+            await until(lambda task=task: is_indexed(anna, task))
+        assert not is_indexed(anna, old)
+        assert old in [task["id"] for task in await anna.do("search", text="job")]
