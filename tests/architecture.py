@@ -10,7 +10,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Collection, Iterator, Mapping
-from functools import cache
+from functools import cache, lru_cache
 from pathlib import Path
 
 from attrs import frozen
@@ -82,13 +82,18 @@ class Module:
     """One source file and its import *name*. Hashed by identity, so results can be cached."""
 
     name: str
-    is_package: bool
     source: str
-    tree: ast.Module
+    is_package: bool = False
 
-    @classmethod
-    def parse(cls, name: str, source: str, *, is_package: bool = False) -> Module:
-        return cls(name, is_package, source, ast.parse(source))
+    @property
+    def tree(self) -> ast.Module:
+        return _parse(self.source)
+
+
+# The trees of all modules are millions of objects, which every garbage collection would visit.
+@lru_cache(maxsize=1)
+def _parse(source: str) -> ast.Module:
+    return ast.parse(source)
 
 
 @frozen
@@ -114,7 +119,7 @@ def modules_of(root: Path, packages: Collection[str] = PROJECT) -> dict[str, Mod
             is_package = parts[-1] == "__init__"
             name = ".".join(parts[:-1] if is_package else parts)
             source = path.read_text(encoding="utf-8")
-            found[name] = Module.parse(name, source, is_package=is_package)
+            found[name] = Module(name, source, is_package=is_package)
     return found
 
 
@@ -226,7 +231,7 @@ def purity_violations(module: Module) -> list[str]:
 
 def size_violations(module: Module) -> list[str]:
     found = []
-    for node in ast.walk(module.tree):
+    for node, _ in _statements(module.tree.body, at_top=True):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
             if length > FUNCTION_LINES_MAX:
@@ -236,6 +241,8 @@ def size_violations(module: Module) -> list[str]:
 
 @cache
 def _binds(module: Module, name: str) -> bool:
+    if name not in module.source:
+        return False
     for statement, at_top in _statements(module.tree.body, at_top=True):
         if not at_top:
             continue

@@ -16,7 +16,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 @cache
 def modules() -> dict[str, Module]:
-    """Parse all modules of the project, once per process."""
+    """Read all modules of the project, once per process."""
     return rules.modules_of(ROOT)
 
 
@@ -141,7 +141,7 @@ def test_project_contains_no_forbidden_words() -> None:
     ],
 )
 def test_impurity_is_found(source: str) -> None:
-    assert rules.purity_violations(Module.parse("capability.keys", source))
+    assert rules.purity_violations(Module("capability.keys", source))
 
 
 def test_purity_check_allows_injected_dependencies() -> None:
@@ -151,18 +151,18 @@ def test_purity_check_allows_injected_dependencies() -> None:
         "    nacl.bindings.crypto_sign_seed_keypair(bytes(32))\n"
         "    return random.randrange(3)\n"
     )
-    assert rules.purity_violations(Module.parse("capability.keys", source)) == []
+    assert rules.purity_violations(Module("capability.keys", source)) == []
 
 
 def test_nacl_stays_in_two_packages() -> None:
     source = "import nacl.signing"
-    assert rules.purity_violations(Module.parse("mesh.channel.noise", source)) == []
-    assert rules.purity_violations(Module.parse("mesh.replica.log", source))
+    assert rules.purity_violations(Module("mesh.channel.noise", source)) == []
+    assert rules.purity_violations(Module("mesh.replica.log", source))
 
 
 def test_long_functions_are_found() -> None:
     for lines, violations in ((59, 0), (60, 1)):
-        module = Module.parse("crdt.sets", "def f():\n" + "    g()\n" * lines)
+        module = Module("crdt.sets", "def f():\n" + "    g()\n" * lines)
         assert len(rules.size_violations(module)) == violations
 
 
@@ -177,7 +177,7 @@ def test_heavy_imports_are_found_through_other_modules() -> None:
         "mesh.node.driver": "",
     }
     packages = {"cli", "mesh", "mesh.node"}
-    modules = {n: Module.parse(n, s, is_package=n in packages) for n, s in sources.items()}
+    modules = {n: Module(n, s, is_package=n in packages) for n, s in sources.items()}
     assert rules.heavy_at_import("cli.late", modules, {"trio"}) == []
     assert rules.heavy_at_import("cli.main", modules, {"trio"}) == [
         "cli.main → cli.table → mesh.node → trio"
@@ -186,7 +186,7 @@ def test_heavy_imports_are_found_through_other_modules() -> None:
 
 def test_a_lazy_name_is_not_forced_at_import() -> None:
     sources = {"cli.main": "from mesh import open_node", "mesh": "def __getattr__(name): ..."}
-    modules = {n: Module.parse(n, s, is_package=n == "mesh") for n, s in sources.items()}
+    modules = {n: Module(n, s, is_package=n == "mesh") for n, s in sources.items()}
     assert rules.heavy_at_import("cli.main", modules, ()) == ["cli.main → mesh.open_node (lazy)"]
 
 
