@@ -9,6 +9,7 @@ from capability import permissions
 from capability.bodies import CAVEAT_FIELDS
 from capability.keys import SeedSigner
 from mesh.features.tasks.reconciler import reconcile
+from mesh.gossip.catch_up import CatchUps
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
@@ -57,6 +58,10 @@ class Machine(Node):
     @property
     def beats(self):
         return self._beats
+
+    @property
+    def catch_ups(self):
+        return CatchUps(self.replica.port)
 
     def now(self):
         return self.memory.now
