@@ -36,8 +36,11 @@ if TYPE_CHECKING:
     from cli.app import App
     from mesh.operations.spec import Operation
 
-#: The longest that an agent waits for the node.
+#: The longest that an agent waits for the node during a session.
 RESPONSE_TIMEOUT_S: Final = 2.0
+#: The same for the briefing, for which a node that has just started must load its services and
+#: update its index. Agents end a hook after 5 s, which include the start of this process.
+BRIEFING_TIMEOUT_S: Final = 3.5
 #: After this much silence the event is complete, even if the agent leaves the pipe open.
 PAUSE_S: Final = 0.5
 #: The size limit of an event. A tool's input may contain a whole file.
@@ -50,6 +53,10 @@ _PROGRAMS: Final = {"claude": "claude-code", "codex": "codex"}
 _RECORDED: Final = {"claude": True, "codex": False, "gemini": True}
 _NOT_RUNNING: Final = HookResponse(
     "The mesh node is not running on this machine; `mesh up` starts it."
+)
+_NO_BRIEFING: Final = HookResponse(
+    "The mesh node has not sent this session's briefing. Run `mesh prime` to see your claims, "
+    "your messages and the ready tasks."
 )
 
 
@@ -136,12 +143,17 @@ def _call_node(app: App, tool: str, event: str, payload: Mapping[str, Any]) -> H
     fallback = _NOT_RUNNING if moment == START else HookResponse()
     if socket_path is None:
         return fallback
+    timeout_s = BRIEFING_TIMEOUT_S if moment == START else RESPONSE_TIMEOUT_S
     try:
         found = client.call(
-            socket_path, "hook", arguments, timeout_s=RESPONSE_TIMEOUT_S, warn=lambda _: None
+            socket_path, "hook", arguments, timeout_s=timeout_s, warn=lambda _: None
         )
     except client.NotRunning:
         return fallback
+    except MeshError:
+        if moment == START:
+            return _NO_BRIEFING
+        raise
     return HookResponse(found["text"], found["halts"])
 
 

@@ -223,6 +223,8 @@ def hook_commands(project, agent):
 @pytest.mark.parametrize("agent", AGENTS)
 def test_agent_hooks_run(laptop, agent):
     laptop.ok("up")
+    # The first briefing rebuilds the release's index, and a hook waits only a few seconds.
+    laptop.ok("prime")
     # The fallback after `||` would hide a failure.
     commands = [command.partition(" || ")[0] for command in hook_commands(laptop.project, agent)]
     runs = [laptop.shell(command, stdin='{"session_id": "1"}') for command in commands]

@@ -16,6 +16,7 @@ import pytest
 
 from cli.coding_agents.agent_files import EVENTS
 from cli.coding_agents.hook import RESPONSE_TIMEOUT_S
+from cli.coding_agents.hook_activity import has_timed_out
 from mesh.operations.specs.memory import TOOLS
 from tests.cli.machine import ROOT, Machine
 from tests.mesh.features.documented import read
@@ -158,6 +159,18 @@ def test_unresponsive_node_is_awaited_only_once(running: Machine) -> None:
         os.kill(running.pid, signal.SIGCONT)
     output = running.run("hook", "SessionStart", "--for", "claude", stdin="{}").stdout
     assert "You are" in output, "the start hook always calls the node"
+
+
+def test_agent_learns_how_to_get_a_briefing_that_is_late(running: Machine) -> None:
+    assert running.pid is not None
+    os.kill(running.pid, signal.SIGSTOP)
+    try:
+        run = running.run("hook", "SessionStart", "--for", "gemini", stdin="{}")
+    finally:
+        os.kill(running.pid, signal.SIGCONT)
+    assert (run.returncode, run.stderr) == (0, "")
+    assert "`mesh prime`" in json.loads(run.stdout)["hookSpecificOutput"]["additionalContext"]
+    assert not has_timed_out(running.home), "the first edits are still checked against the plan"
 
 
 def test_agent_is_notified_when_no_node_runs(founded: Machine) -> None:
