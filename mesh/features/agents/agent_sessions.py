@@ -69,9 +69,9 @@ def _command(home: Path, record: SessionRecord) -> str:
     # The branch of a task that has landed is gone.
     start = f'"$(git rev-parse -q --verify {head} >/dev/null && echo {head} || git rev-parse HEAD)"'
     step = f"lock {lock}" if is_there else f"add -q --lock {lock} {start}"
-    return (
-        f"({enter} && git worktree {step} && cd {folder} && {{ {agent}; git worktree unlock .; }})"
-    )
+    # The shell outlives a signal that ends the agent. A closed terminal may send SIGHUP twice.
+    session = f"trap : HUP INT TERM; {agent}; trap '' HUP; git worktree unlock ."
+    return f"({enter} && git worktree {step} && cd {folder} && {{ {session}; }})"
 
 
 async def prune_sessions(node: Node) -> None:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from mesh.features.agents.agent_sessions import _command
 from tests.mesh.worker.git.projects import sh
 
 pytestmark = pytest.mark.integration
@@ -43,6 +46,20 @@ def test_workers_leave_the_worktree_to_the_person_and_then_keep_the_work(running
     running.run(*work, cwd=clone, PATH=path)
     assert sh(clone, f"git show mesh/{task[:8]}-greet:mine") == "s1"
     assert not (clone / ".worktrees" / task[:8]).exists()
+
+
+@pytest.mark.parametrize("shell", ["sh", "bash"])
+@pytest.mark.parametrize("signal", ["HUP", "INT", "TERM"])
+def test_a_signal_that_ends_the_session_leaves_no_lock(tmp_path, shell, signal):
+    sh(tmp_path, "git init -q; git commit -q --allow-empty -m Start; git branch task")
+    # A terminal signals the whole process group.
+    agent = ["sh", "-c", f"git worktree list --porcelain; kill -{signal} 0"]
+    places = {"origin": str(tmp_path), "folder": str(tmp_path / "task")}
+    record = SimpleNamespace(take_over=agent, is_confined=False, head="task", **places)
+    command = [shell, "-c", _command(tmp_path, record)]
+    run = subprocess.run(command, start_new_session=True, capture_output=True, check=False)
+    assert b"\nlocked" in run.stdout
+    assert "\nlocked" not in sh(tmp_path, "git worktree list --porcelain")
 
 
 @pytest.mark.parametrize(
