@@ -61,7 +61,11 @@ def _remembered(item: dict[str, Any]) -> str:
 
 def tell(data: dict[str, Any]) -> str:
     outlook = f"\n  {one_line(data['outlook'])}" if data.get("outlook") else ""
-    return f"✓ sent to {one_line(', '.join(data['to']))}{outlook}"
+    recipients = one_line(", ".join(data["to"]))
+    if data.get("effect"):
+        # The task may have no holder. The outlook says who reads the message.
+        recipients = f"the task {recipients.removeprefix('the holder of ')}"
+    return f"✓ sent to {recipients}{outlook}"
 
 
 def emit(data: dict[str, Any]) -> str:

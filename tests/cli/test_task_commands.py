@@ -81,3 +81,9 @@ def test_program_that_cannot_run_is_reported_with_the_cause(
 )
 def test_one_shot_shell_is_not_a_session(words: tuple[str, ...], what: str) -> None:
     assert _shell_mode(words) == what
+
+
+def test_a_message_to_an_unclaimed_task_names_no_holder(founded) -> None:
+    task = founded.ok("create", "Prices")["id"]
+    assert "sent to the task Prices\n" in founded.run("tell", task, "Use cents").stdout
+    assert founded.ok("tell", task, "Round down")["to"] == ["the holder of Prices"]
