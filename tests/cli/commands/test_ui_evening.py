@@ -187,3 +187,24 @@ def test_the_overview_has_an_untaken_task_and_a_planners_assumption(project, pag
     look(page, "untaken")
     page.go(f"overview?task={task}")
     page.one(".callout", "outside /acme/Shop")
+
+
+def test_the_browser_asks_before_it_leaves_an_upload(project, page):
+    may_leave = "return dispatchEvent(new Event('beforeunload', {cancelable: true}))"
+    page.run("""
+        const send = fetch;
+        window.fetch = async (address, options) => {
+          if (options?.body instanceof Blob) await new Promise((go) => { window.proceed = go; });
+          return send(address, options);
+        };
+    """)
+    page.click("#new")
+    page.type("[name=title]", "Fix the logo")
+    page.run(PASTE, "image.png", "teal")
+    page.one(".chosen canvas")
+    page.click(".editor button", "Create")
+    page.until(lambda: page.run("return 'proceed' in window"), "the upload")
+    assert not page.run(may_leave)
+    page.run("proceed()")
+    page.one(".properties", "Ready")
+    assert page.run(may_leave)

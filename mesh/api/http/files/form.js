@@ -20,6 +20,11 @@ let edited;
 let isHeld;
 /** The files to upload, by name. */
 const chosen = new Map();
+/** The saves that are uploading files. Leaving the page would lose those, so the browser asks first. */
+let uploading = 0;
+addEventListener('beforeunload', (event) => {
+  if (uploading > 0) event.preventDefault();
+});
 
 /** The id of a project that is linked to a repository: the one last used here, or else the first. */
 export async function defaultProject() {
@@ -126,13 +131,18 @@ export const actions = {
     if (edited) await update(edited, read(form));
     else edited = await create(read(form));
     const [{ id }, mustRelease] = [edited, isHeld];
-    for (const file of files) {
-      notify(`Uploading ${file.name}…`);
-      await upload(id, file).catch((error) => {
-        throw Object.assign(error, { message: `${file.name} is not attached${mustRelease ? ', so the task waits' : ''}: ${error.message}` });
-      });
+    uploading += 1;
+    try {
+      for (const file of files) {
+        notify(`Uploading ${file.name}…`);
+        await upload(id, file).catch((error) => {
+          throw Object.assign(error, { message: `${file.name} is not attached${mustRelease ? ', so the task waits' : ''}: ${error.message}` });
+        });
+      }
+      if (mustRelease) await call('update', { node: id, set: [[UPLOADING[0], null]] });
+    } finally {
+      uploading -= 1;
     }
-    if (mustRelease) await call('update', { node: id, set: [[UPLOADING[0], null]] });
     if (form.isConnected) leaveForm();
     notify(isNew ? 'Created' : 'Saved');
     if (isNew) location.hash = toTask(id);
