@@ -212,6 +212,21 @@ def parse_op(data: Data, index: int) -> Op | None:
         return None
 
 
+def padding(size: int) -> Value:
+    """Return zero bytes whose encoding has *size* bytes, to stand in for a pruned operation."""
+    for head, lengths in ((2, range(1 << 8)), (3, range(1 << 8, 1 << 16))):
+        if size - head in lengths:
+            return bytes(size - head)
+    # No byte string has the sizes between two forms of its length, so an array adds a byte.
+    return bytes(size - 5) if size - 5 >= 1 << 16 else (padding(size - 1),)
+
+
+def is_padding(fields: Value) -> bool:
+    while isinstance(fields, tuple) and len(fields) == 1:
+        fields = fields[0]
+    return isinstance(fields, bytes)
+
+
 def parsed(data: Data) -> Data:
     """Return *data* with its operations parsed: faster to reread, 3× the memory."""
     return evolve(data, parsed=tuple(parse_op(data, index) for index in range(len(data.ops))))

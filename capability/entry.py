@@ -106,6 +106,8 @@ class Entry:
     header_bytes: bytes
     signature: bytes
     body: bytes
+    #: Whether a pruning changed the body. Its manifest then vouches for it, and not the header.
+    is_blanked: bool = False
 
     @property
     def signed_header(self) -> SignedHeader:
@@ -179,7 +181,7 @@ def _split(data: bytes) -> tuple[bytes, bytes, bytes]:
     )
 
 
-def decode_entry(data: bytes) -> Entry:
+def decode_entry(data: bytes, *, may_be_blanked: bool = False) -> Entry:
     """
     Decode a signed entry and check its format, sizes and body hash.
 
@@ -190,9 +192,10 @@ def decode_entry(data: bytes) -> Entry:
     """
     header_bytes, signature, body = _split(data)
     header = decode_header(header_bytes)
-    if header.body_len != len(body) or header.body_hash != body_hash(body):
+    is_blanked = header.body_len != len(body) or header.body_hash != body_hash(body)
+    if is_blanked and not (may_be_blanked and header.kind == KIND_DATA):
         raise FormError(f"the log entry's body of {len(body)} bytes is not the one that was signed")
-    return Entry(entry_id(header_bytes), header, header_bytes, signature, body)
+    return Entry(entry_id(header_bytes), header, header_bytes, signature, body, is_blanked)
 
 
 def decode_signed_header(value: Value) -> SignedHeader:

@@ -32,6 +32,8 @@ DOMAIN_BEAT: Final = _PREFIX + b"/beat\0"
 DOMAIN_PERMIT: Final = _PREFIX + b"/permit\0"
 DOMAIN_SUCCESSION: Final = _PREFIX + b"/succession\0"
 DOMAIN_REGISTER: Final = _PREFIX + b"/register\0"
+DOMAIN_ORDER: Final = _PREFIX + b"/order\0"
+DOMAIN_MANIFEST: Final = _PREFIX + b"/manifest\0"
 DOMAIN_DECISION: Final = _PREFIX + b"/decision\0"
 
 ID_BYTES: Final = 32

@@ -16,10 +16,11 @@ from __future__ import annotations
 from array import array
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from typing import Final, Protocol, TypeAlias
+from typing import Final, TypeAlias
 
 from capability.entry import Entry, Header, SignedHeader
 from capability.ids import ID_BYTES, NodeKey
+from capability.lane_prefix import KeptPrefix, LanePrefix
 from crdt.classes import frozen
 
 __all__ = [
@@ -27,7 +28,6 @@ __all__ = [
     "PROOFS_WAITING_MAX",
     "Lane",
     "LaneKey",
-    "LanePrefix",
     "Path",
     "Placement",
 ]
@@ -53,6 +53,8 @@ class Placement(Enum):
     #: Its prev is stored, but is not the end of the main chain.
     BRANCH = auto()
     HELD = auto()
+    #: It is at or below the lane's floor, and the pruning did not keep it.
+    PRUNED = auto()
     #: No entry is stored at the seq of its prev.
     GAP = auto()
     #: A different entry is stored at the seq of its prev.
@@ -83,16 +85,6 @@ class Path:
         return self.branch[seq - self.trunk - 1] if self.trunk < seq <= self.seq else None
 
 
-class LanePrefix(Protocol):
-    """Read access to the older entries of a lane, which are not kept in memory."""
-
-    def entry(self, seq: int) -> tuple[bytes, int, bytes]:
-        """Return the id, timestamp and leaf of the entry at *seq*."""
-
-    def citing(self, leaf: bytes) -> Iterable[int]:
-        """Return the seqs of the entries that cite a grant, ascending."""
-
-
 class Lane:
     """
     The stored entries of one lane, with any forked branches. Add them in chain order.
@@ -115,6 +107,7 @@ class Lane:
         "_waiting",
         "_witnesses",
         "branches",
+        "floor",
         "fork_seq",
         "height",
         "proof",
@@ -128,10 +121,12 @@ class Lane:
     proof: tuple[bytes, ...]
     #: The highest stored seq.
     height: int
+    #: The seq up to which a pruning has settled the lane. Entries below it may be missing.
+    floor: int
 
-    def __init__(self, base: bytes) -> None:
+    def __init__(self, base: bytes, floor: int = 0) -> None:
         """Start an empty lane. *base*, the mesh id, is the prev of its first entry."""
-        self._base = base
+        self._base, self.floor = base, floor
         self._earlier: LanePrefix | None = None
         # The length of the main chain, and how many of its entries precede the columns below.
         self._length = self._before = 0
@@ -151,21 +146,51 @@ class Lane:
         self.height = 0
 
     @classmethod
-    def of_genesis(cls, mesh_id: bytes, hlc: int) -> Lane:
+    def of_genesis(cls, mesh_id: bytes, hlc: int, floor: int = 0) -> Lane:
         """Return the founder's lane, holding only the genesis."""
         # No prev is empty, so the same key's genesis for another mesh is not a fork.
-        lane = cls(b"")
-        lane._append(mesh_id, hlc, b"")
+        lane = cls(b"", floor)
+        lane.keep(1, mesh_id, hlc, b"")
         return lane
 
     @classmethod
-    def ending_with(cls, base: bytes, tip: Entry, earlier: LanePrefix) -> Lane:
+    def ending_with(cls, base: bytes, tip: Entry, earlier: LanePrefix, floor: int = 0) -> Lane:
         """Restore an unforked lane from its last entry, reading older ones from *earlier*."""
-        lane = cls(base)
+        lane = cls(base, floor)
         lane._earlier = earlier
         lane._length = lane._before = tip.header.seq - 1
         lane._append(tip.id, tip.header.hlc, tip.header.leaf)
         return lane
+
+    def keep(self, seq: int, entry_id: bytes, hlc: int, leaf: bytes) -> None:
+        """Store the genesis, or the next entry that a pruning has kept, skipping pruned ones."""
+        assert self._length < seq and not self._hlcs, f"entry {seq} after {self._length}"
+        if self._earlier is None and self.floor:
+            self._earlier = KeptPrefix()
+        if seq >= self.floor:
+            self._length = self._before = seq - 1
+            self._append(entry_id, hlc, leaf)
+        else:
+            assert isinstance(self._earlier, KeptPrefix)
+            self._earlier.append(seq, entry_id, hlc, leaf)
+            self._length = self._before = self.height = seq
+            self._tip, self._tip_hlc = entry_id, hlc
+
+    def first_from(self, seq: int) -> int:
+        """Return the least seq from *seq* on whose entry is not pruned."""
+        if seq >= self.floor:
+            return seq
+        kept = None if self._earlier is None else self._earlier.first_from(seq)
+        return self.floor if kept is None else kept
+
+    def is_pruned(self, seq: int) -> bool:
+        return 0 < seq < self.floor and self.first_from(seq) != seq
+
+    def seqs(self, first: int, last: int) -> Iterator[int]:
+        """Yield the seqs from *first* to *last*, except those of pruned entries."""
+        while (first := self.first_from(first)) <= last:
+            yield first
+            first += 1
 
     def page_out(self, seq: int, earlier: LanePrefix) -> None:
         """
@@ -202,14 +227,14 @@ class Lane:
         return self._tip_hlc
 
     def at(self, seq: int) -> bytes:
-        """Return the main chain's id at *seq*, or the base for seq 0."""
+        """Return the main chain's id at *seq*, the base for seq 0, or b"" if it is pruned."""
         if seq == 0:
             return self._base
         assert 0 < seq <= self._length, f"seq {seq} of {self._length}"
         if (at := seq - self._before) > 0:
             return bytes(self._ids[(at - 1) * ID_BYTES : at * ID_BYTES])
         assert self._earlier is not None
-        return self._earlier.entry(seq)[0]
+        return b"" if self.is_pruned(seq) else self._earlier.entry(seq)[0]
 
     def facts(self, seq: int) -> tuple[int, bytes]:
         """Return the timestamp and grant id of entry *seq* in the log's first-received branch."""
@@ -220,7 +245,7 @@ class Lane:
 
     def holds(self, seq: int, entry_id: bytes) -> bool:
         """Whether any branch of this log has the entry *entry_id* at position *seq*. Cost: O(1)."""
-        if 0 < seq <= self._length and self.at(seq) == entry_id:
+        if 0 < seq <= self._length and self.at(seq) == entry_id != b"":
             return True
         branch = self.branches.get(entry_id)
         return branch is not None and branch[0] == seq
@@ -230,7 +255,7 @@ class Lane:
         off_main: dict[int, list[bytes]] = {}
         for entry_id, (branch_seq, *_) in self.branches.items():
             off_main.setdefault(branch_seq, []).append(entry_id)
-        for position in range(max(seq, 1), self.height + 1):
+        for position in self.seqs(max(seq, 1), self.height):
             ids = off_main.get(position, [])
             if position <= self._length:
                 ids = [*ids, self.at(position)]
@@ -242,6 +267,8 @@ class Lane:
             return Placement.NEXT if header.hlc > self._tip_hlc else Placement.STALE
         if self.holds(header.seq, entry_id):
             return Placement.HELD
+        if header.seq <= self.floor:
+            return Placement.PRUNED
         before = self._stamp(header.seq - 1, header.prev)
         if before is None:
             return Placement.GAP if header.seq - 1 > self.height else Placement.MISMATCH
@@ -285,6 +312,8 @@ class Lane:
             Whether the fork was recorded. False if the evidence was buffered, or if a header's
             timestamp is not later than the predecessor's.
         """
+        if first.header.seq <= self.floor:
+            return False
         before = self._stamp(first.header.seq - 1, first.header.prev)
         if before is None:
             if (first, second) not in self._waiting:
@@ -323,7 +352,7 @@ class Lane:
 
     def along(self, path: Path, first: int, last: int) -> Iterator[bytes]:
         """Yield the ids of entries *first* to *last* on a log's branch. Cost: O(ids + branch)."""
-        for seq in range(max(first, 1), min(last, path.trunk) + 1):
+        for seq in self.seqs(max(first, 1), min(last, path.trunk)):
             yield self.at(seq)
         for entry_id in path.off_main:
             if first <= self.branches[entry_id][0] <= last:
@@ -332,7 +361,7 @@ class Lane:
     @property
     def is_empty(self) -> bool:
         """Whether this lane has no entry and no verified proof of a fork."""
-        return not self._hlcs and self.fork_seq is None
+        return not self._length and self.fork_seq is None
 
     def _append(self, entry_id: bytes, hlc: int, leaf: bytes) -> None:
         self._ids += entry_id

@@ -124,7 +124,7 @@ class LaneEnds:
     def refresh(self, author: NodeKey, lane: Lane, first: int, last: int) -> None:
         """Recheck whether the entries *first* to *last* are authorized. Cost: O(entries)."""
         if (tally := self._tallies.get(author)) is not None:
-            self._recheck(author, lane, tally, range(first, min(last, tally.seen) + 1))
+            self._recheck(author, lane, tally, [*lane.seqs(first, min(last, tally.seen))])
 
     def _recheck(self, author: NodeKey, lane: Lane, tally: _Tally, seqs: Sequence[int]) -> None:
         for seq in seqs:
@@ -154,7 +154,7 @@ class LaneEnds:
     def _tally(self, author: NodeKey, lane: Lane) -> _Tally:
         tally = self._tallies.setdefault(author, _Tally())
         while tally.seen < len(lane) and len(tally.dead) < self.dead_max:
-            tally.seen += 1
+            tally.seen = lane.first_from(tally.seen + 1)
             if self._check(author, lane, tally, tally.seen):
                 tally.dead.append(tally.seen)
         return tally

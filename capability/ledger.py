@@ -46,6 +46,8 @@ from capability.join_keys import JoinKeys
 from capability.lane import BRANCH_ENTRIES_MAX, Lane, LaneKey, Path, Placement
 from capability.limits import AUTHORITY_SEQ_MAX, VOID_SUFFIX_MAX
 from capability.links import AUTHORITY_KINDS, AuthorityEntry, Links
+from capability.permissions import ALL
+from capability.pruning import Pruning
 from capability.revalidation import Revalidation, find_ends
 from capability.validation import Validator
 from capability.verdict import Reason, Verdict
@@ -90,8 +92,16 @@ NOTHING = Change()
 class Ledger:
     """Tracks all logs' headers, grants and revocations, and decides which entries are valid."""
 
-    def __init__(self, mesh_id: bytes, *, branch_entries_max: int = BRANCH_ENTRIES_MAX) -> None:
+    def __init__(
+        self,
+        mesh_id: bytes,
+        *,
+        branch_entries_max: int = BRANCH_ENTRIES_MAX,
+        pruning: Pruning | None = None,
+    ) -> None:
         self.mesh_id = mesh_id
+        #: The latest pruning. The entries that it keeps must be added first, in its order.
+        self.pruning = pruning
         self._branch_entries_max = branch_entries_max
         #: The maximum length of an authority lane, which the genesis can set.
         self.authority_seq_max = AUTHORITY_SEQ_MAX
@@ -122,7 +132,9 @@ class Ledger:
     def continues(self, header: Header, entry_id: bytes) -> Placement:
         """Return how an entry fits its lane by hash and timestamp, ignoring grants and limits."""
         lane = self._lanes.get((header.author, header.lane))
-        return (self._new_lane() if lane is None else lane).place(header, entry_id)
+        return (self._new_lane((header.author, header.lane)) if lane is None else lane).place(
+            header, entry_id
+        )
 
     def _is_beyond(self, header: Header, place: Placement) -> bool:
         """Whether a lane is at its limit of authority entries, dead entries or forked entries."""
@@ -188,7 +200,7 @@ class Ledger:
         is_known = was_held or self.introduced(left.author)
         if KIND_GENESIS in (left.kind, right.kind) or not is_known:
             return None
-        lane = self._lanes.setdefault(key, self._new_lane())
+        lane = self._lanes.setdefault(key, self._new_lane(key))
         before = lane.fork_seq, lane.proof
         if not lane.add_proof(low, high):
             return None
@@ -202,6 +214,10 @@ class Ledger:
         """Return *author*'s log of permission changes (*lane* 0) or of data (1); None if empty."""
         stored = self._lanes.get((author, lane))
         return None if stored is None or stored.is_empty else stored
+
+    def floor(self, key: LaneKey) -> int:
+        """Return the seq up to which a lane is pruned, or 0."""
+        return 0 if self.pruning is None else self.pruning.manifest.floor(*key)
 
     def lanes(self) -> tuple[LaneKey, ...]:
         """Return (author, lane number) of every non-empty lane, sorted."""
@@ -286,6 +302,18 @@ class Ledger:
         """Whether *author* is a root key that no rotation has replaced."""
         return self.authority(b"", author) is not None and not self.is_retired_root(author)
 
+    def is_keeper(self, author: NodeKey) -> bool:
+        """Whether *author* may prune: it founded the mesh, or leads it since a recovery."""
+        if self.rotation is None:
+            return self.is_current_root(author)
+        recovery_key = self.rotation.header.author
+        return any(
+            self.links.acts[leaf].header.author == recovery_key
+            and authority.perms == ALL
+            and not self.cuts_of(leaf)
+            for leaf, authority in self.grants_to(author)
+        )
+
     def is_retired_root(self, author: NodeKey) -> bool:
         """Whether *author* is a root key retired by key rotation; its later writes are invalid."""
         return self._validator.rotation.is_retired_root(author)
@@ -343,8 +371,8 @@ class Ledger:
         self._validator.cutoffs.clear()
         self._validator.ends.restore(author, lane, suspect)
 
-    def _new_lane(self) -> Lane:
-        return Lane(self.mesh_id)
+    def _new_lane(self, key: LaneKey) -> Lane:
+        return Lane(self.mesh_id, self.floor(key))
 
     def _add_genesis(self, entry: Entry) -> Change:
         assert self.place(entry.header, entry.id) is Placement.NEXT
@@ -352,20 +380,25 @@ class Ledger:
         self._members = None
         self.authority_seq_max = genesis.limit(LIMIT_AUTHORITY_SEQ, AUTHORITY_SEQ_MAX)
         self._validator.ends.dead_max = genesis.limit(LIMIT_VOID_SUFFIX, VOID_SUFFIX_MAX)
-        lane = Lane.of_genesis(entry.id, entry.header.hlc)
+        lane = Lane.of_genesis(
+            entry.id, entry.header.hlc, self.floor((entry.header.author, LANE_AUTHORITY))
+        )
         self._lanes[entry.header.author, LANE_AUTHORITY] = lane
         return Change(introduced=genesis.roots)
 
     def _add(self, entry: Entry) -> Change:
         header = entry.header
-        place = self.continues(header, entry.id)
-        assert place in (Placement.NEXT, Placement.BRANCH), f"{entry.id.hex()[:8]} is {place.name}"
         key = (header.author, header.lane)
         lane = self._lanes.get(key)
         if lane is None:
-            lane = self._lanes[key] = self._new_lane()
+            lane = self._lanes[key] = self._new_lane(key)
         before = lane.fork_seq, lane.proof
-        lane.add(header, entry.id)
+        if header.seq <= lane.floor:
+            lane.keep(header.seq, entry.id, header.hlc, header.leaf)
+        else:
+            place = lane.place(header, entry.id)
+            assert place in (Placement.NEXT, Placement.BRANCH), f"{header.seq} is {place.name}"
+            lane.add(header, entry.id)
         resolved: list[AuthorityEntry] = []
         if header.kind in AUTHORITY_KINDS:
             act, resolved = self.links.add(entry)

@@ -181,6 +181,8 @@ class Validator:
             end = self.end(key, lane) if fork_seq is None else None
             if end is not None and seq > end:
                 return end
+            if seq <= lane.floor:
+                return seq
             # Until the tip is stored, its predecessors cannot be told from forgeries.
             return seq if seq <= len(lane) and lane.at(seq) == entry_id else 0
         path = self.choice(key, lane, rank).path
