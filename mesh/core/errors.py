@@ -50,6 +50,12 @@ class NotFound(LocalError):
     exit_code = 3
 
 
+class Pruned(NotFound):
+    """The item existed, but a pruning has removed it."""
+
+    code = "pruned"
+
+
 class Conflict(LocalError):
     """The object already exists, or another caller got there first."""
 

@@ -345,6 +345,30 @@ FileInput = FetchFile | ReadRemote | RangeRead | RangeStored
 
 
 @frozen
+class Wanted:
+    """Of the pruning with the manifest *digest*: the entries *ids*, or else the manifest's part."""
+
+    digest: bytes
+    offset: int = 0
+    ids: tuple[bytes, ...] = ()
+
+
+@frozen
+class FetchKept:
+    """Ask a peer that has pruned for what this node's rewrite lacks. The reply is `Kept.parts`."""
+
+    request: int
+    wanted: Wanted
+
+
+@frozen
+class Swapped:
+    """A pruned database has replaced the old one. It has news of the items *changed*."""
+
+    changed: tuple[WorknodeId, ...]
+
+
+@frozen
 class Tick:
     """A deadline has passed."""
 
@@ -365,6 +389,7 @@ Requested = (
     | DecideValue
     | PassOn
     | FileInput
+    | FetchKept
 )
 
 Input = (
@@ -379,5 +404,6 @@ Input = (
     | Forget
     | Submit
     | Requested
+    | Swapped
     | Tick
 )

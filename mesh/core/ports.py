@@ -75,6 +75,9 @@ class LogReader(Protocol):
     def meta(self, key: str) -> bytes | None:
         """Return the value of *key* in the node's metadata table, or None."""
 
+    def pruning(self) -> bytes | None:
+        """Return the encoded pruning that the log follows; None if it is whole."""
+
     def peers(self) -> list[tuple[NodeKey, bytes]]:
         """Return the stored peer records as (node, data)."""
 
@@ -131,6 +134,9 @@ class ReplicaPort(Protocol):
 
     def fork_proof(self, author: NodeKey, lane: int) -> tuple[SignedHeader, SignedHeader] | None:
         """Return the two headers that prove that a lane has forked."""
+
+    def floor(self, author: NodeKey, lane: int) -> int:
+        """Return the seq up to which a lane is pruned, or 0."""
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """Return the seq at which a lane ended after too many dead entries, or None."""

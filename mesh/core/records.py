@@ -81,6 +81,13 @@ class PutSnapshot:
 
 
 @frozen
+class PutPruning:
+    """Store the encoded pruning that the log follows. Earlier releases then refuse the database."""
+
+    data: bytes
+
+
+@frozen
 class PutLent:
     """Store the packed entries *first* to *last* of a loan, replacing any with those numbers."""
 
@@ -100,4 +107,4 @@ class PutTouches:
 OwnRecord = (
     PutEntry | PutPending | DeletePending | PutEvents | PutMeta | PutPeer | PutProof | PutSnapshot
 )
-Record = OwnRecord | PutLent | PutTouches
+Record = OwnRecord | PutPruning | PutLent | PutTouches

@@ -23,6 +23,7 @@ from mesh.core.errors import LocalError, ProtocolViolation
 from mesh.core.inputs import (
     Adopt,
     DialFailed,
+    FetchKept,
     Forget,
     Found,
     Input,
@@ -38,6 +39,7 @@ from mesh.core.inputs import (
     Revoke,
     Seal,
     Submit,
+    Swapped,
     SyncNow,
     TakeIn,
     Tick,
@@ -129,6 +131,8 @@ class Engine:
                 return self.replica.submit(input, now)
             except LocalError as error:
                 return [Reply(input.request, error=error)]
+        if isinstance(input, Swapped):
+            return self._swapped(input, now)
         return self.replica.seal() + self._mark_sent() + self._route(input, now)
 
     def _route(self, item: Input, now: Now) -> list[Effect]:
@@ -149,8 +153,8 @@ class Engine:
                 return self.membership.handle(item, now)
             case Tick():
                 return self._tick(now)
-            case Submit():
-                raise AssertionError("local writes are handled by `handle` and never routed")
+            case Submit() | Swapped():
+                raise AssertionError("it is handled by `handle` and never routed")
             case _:
                 return self._request(item, now)
 
@@ -158,6 +162,8 @@ class Engine:
         match item:
             case IssueGrant() | Revoke() | Adopt() | TakeIn():
                 return issue(self.replica, item, now)
+            case FetchKept():
+                return self.machines.prunings.fetch(item, now)
             case SyncNow(request):
                 return [*self.reconcile.sync_now(now), Reply(request)]
             case Seal(request, is_snapshot_only):
@@ -166,10 +172,25 @@ class Engine:
             case _:
                 return self.machines.handle_local(item, now)
 
+    def _swapped(self, item: Swapped, now: Now) -> list[Effect]:
+        self.replica.reload(item.changed, now)
+        # Loans go by local numbers, which have changed.
+        self.machines.backfill.stop()
+        effects: list[Effect] = []
+        for link, state in list(self.links.items()):
+            if state.hello is not None and state.hello.proto_max < hellos.PROTO_PRUNED:
+                effects += self._refuse(link, GoodbyeCode.VERSION, hellos.CANNOT_PRUNE)
+            elif link in self.machines.bootstrap_sender.transfers:
+                self._forget(link)
+                effects.append(Disconnect(link, "the log was pruned during its transfer"))
+        effects += self.machines.prunings.swapped()
+        effects += self._ingest(hellos.chain_of(self.replica, self.reader)[1:], now, None)[1]
+        return effects + self.reconcile.restart(now)
+
     def flush(self, now: Now) -> list[Effect]:
         """End a batch of inputs: sign the pending writes, broadcast them, and run what is due."""
         again = self.replica.resume_reissue(self.reconcile.equal_peers, now)
-        effects = again + self.replica.seal() + self._push(now)
+        effects = again + self.replica.write_stubs(now) + self.replica.seal() + self._push(now)
         if self.replica.entry_store.has_revocation:
             effects += self._disconnect_former_members((), now)
         effects += self.replica.wake(now)

@@ -61,7 +61,9 @@ from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.packs import FEATURE_PACKS
 
 PROTO_MIN: Final = 1
-PROTO_MAX: Final = 1
+#: A node that has pruned talks only to peers that can follow it.
+PROTO_PRUNED: Final = 2
+PROTO_MAX: Final = 2
 FEATURES: Final = (
     FEATURE_BEATS
     | FEATURE_BOOTSTRAP
@@ -83,6 +85,7 @@ HELLO_MS_MAX: Final = 15_000
 _HELLO_CHAIN_BYTES_MAX: Final = HELLO_BYTES_MAX - 8 * 1024
 _EXPIRED: Final = "the grant that admitted you has expired: ask a member for a new ticket"
 
+CANNOT_PRUNE: Final = "this mesh has been pruned, which needs version 0.6.0: upgrade this node"
 NO_HELLO: Final = f"no hello within {HELLO_MS_MAX // 1000} s"
 
 
@@ -184,7 +187,7 @@ def build_hello(
     auth_root, data_root = replica.port.roots()
     abstention = ((EXT_ABSTAINS, True),) if abstains(reader.meta, replica.author) else ()
     return Hello(
-        proto_min=PROTO_MIN,
+        proto_min=PROTO_PRUNED if replica.entry_store.ledger.pruning else PROTO_MIN,
         proto_max=PROTO_MAX,
         features=FEATURES,
         software=config.software,
@@ -246,6 +249,8 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
             f"this node supports protocol versions {PROTO_MIN} to {PROTO_MAX}, and yours supports "
             f"{hello.proto_min} to {hello.proto_max}: upgrade the older one",
         )
+    if replica.entry_store.ledger.pruning and hello.proto_max < PROTO_PRUNED:
+        raise Refused(GoodbyeCode.VERSION, CANNOT_PRUNE)
     if is_member(replica, caller.key, now):
         return ()
     if hello.join is None or not hello.join.chain:

@@ -41,6 +41,7 @@ from mesh.gossip.messages import Hello
 from mesh.gossip.views import Views, pin_link
 from mesh.replica.bootstrap.backfill import Backfill
 from mesh.replica.bootstrap.sender import BootstrapSender
+from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.replica.rights import would_be_valid
 from mesh.swarm.confirmations import Confirmations
@@ -67,6 +68,8 @@ class Machines:
     files: FileTransfer
     confirmations: Confirmations
     meters: Meters
+    backfill: Backfill
+    prunings: Prunings
     _by_type: dict[type, LinkMachine] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -103,10 +106,10 @@ class Machines:
             membership.choose = views.choose
         peer_exchange = PeerExchange(membership, replica, encode_message)
         chosen = (views,) if is_choosing else ()
-        bootstrap_sender = BootstrapSender(
-            replica, reader, encode_message, partial(pin_link, membership)
-        )
-        backfill = Backfill.load(replica, reader, encode_message, partial(pin_link, membership))
+        pin = partial(pin_link, membership)
+        prunings = Prunings(replica, encode_message, pin)
+        bootstrap_sender = BootstrapSender(replica, reader, encode_message, pin)
+        backfill = Backfill.load(replica, reader, encode_message, pin)
         voting = Voting(
             signer=replica.signer,
             log=MeshLog(
@@ -119,15 +122,15 @@ class Machines:
             meta=reader.meta,
             encode=encode_message,
             random=membership.random,
-            pin_link=partial(pin_link, membership),
+            pin_link=pin,
         )
-        files = FileTransfer.create(replica.author, encode_message, partial(pin_link, membership))
+        files = FileTransfer.create(replica.author, encode_message, pin)
         confirmations = Confirmations(replica.port, beats, encode_message)
         progress = Progress(beats, lambda: replica.store, replica.pending, encode_message)
         machines = (peer_exchange, *chosen, beats, bootstrap_sender, backfill, voting, files)
         meters = Meters(beats, encode_message)
-        named = beats, voting, bootstrap_sender, files, confirmations, meters
-        return cls((*machines, confirmations, progress, meters), *named)
+        named = beats, voting, bootstrap_sender, files, confirmations, meters, backfill, prunings
+        return cls((*machines, confirmations, progress, meters, prunings), *named)
 
     def handle_local(
         self,

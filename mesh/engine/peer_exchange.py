@@ -166,7 +166,7 @@ def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[byt
     lane, first = replica.entry_store.ledger.lane(by, LANE_AUTHORITY), seq
     if lane is not None and seq <= len(lane):
         signed_ms = milliseconds(lane.facts(seq)[0])
-        while first > 1 and milliseconds(lane.facts(first - 1)[0]) == signed_ms:
+        while first > max(1, lane.floor) and milliseconds(lane.facts(first - 1)[0]) == signed_ms:
             first -= 1
     first = max(1, first - REVOCATION_ENTRIES_MAX + 1)
     return replica.port.read_range(by, LANE_AUTHORITY, first, seq, REVOCATION_BYTES_MAX)

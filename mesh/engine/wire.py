@@ -76,6 +76,7 @@ from mesh.replica.bootstrap.sender import (
     read_bootstrap_request,
     read_range_request,
 )
+from mesh.replica.pruning import exchange as pruning
 from mesh.swarm.confirmations import Seen, Written, read_seen, read_written
 from mesh.swarm.heartbeats import Beat
 from mesh.swarm.meters import Totals, read_totals
@@ -107,6 +108,7 @@ Message = (
     | Seen
     | Report
     | Totals
+    | pruning.PruningMessage
 )
 
 
@@ -412,6 +414,9 @@ _TABLE: Final[
     (33, Seen, _plain, read_seen),
     (34, Report, _plain, read_report),
     (35, Totals, _plain, read_totals),
+    (36, pruning.Offer, pruning.write_message, pruning.read_offer),
+    (37, pruning.GetKept, pruning.write_message, pruning.read_get_kept),
+    (38, pruning.Kept, pruning.write_message, pruning.read_kept),
 )
 TAGS: Final = {cls: tag for tag, cls, _, _ in _TABLE}
 _WRITERS: Final = {cls: write for _, cls, write, _ in _TABLE}

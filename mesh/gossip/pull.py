@@ -57,8 +57,9 @@ class Pull:
         while session.bisection is None and session.split:
             key = min(session.split)
             high = min(session.split.pop(key), self._stored_seq(key))
-            if high > 0:
-                session.bisection = Bisection(key, high)
+            floor = self._replica.floor(key[1], key[0])
+            if high > floor:
+                session.bisection = Bisection(key, high, floor)
                 effects.append(self._request_headers(session, session.bisection))
         if session.branch is None and session.branches:
             effects.append(self._request_headers(session, session.next_branch(now.mono_ms)))

@@ -144,6 +144,19 @@ class Reconcile:
         self.catch_ups.closed(link, session.catch_up, now.mono_ms)
         return self._resume_others(link, now)
 
+    def restart(self, now: Now) -> list[Effect]:
+        """Compare and catch up as on new links, after a pruning has moved this node's frontier."""
+        sessions = [session for _, session in self._all_sessions()]
+        self._sessions.clear()
+        for session in sessions:
+            self._pull.release(session)
+        self.catch_ups = CatchUps(self._replica)
+        effects: list[Effect] = []
+        for session in sessions:
+            effects += self.link_ready(session.link, session.peer, b"", b"", now)
+            self._sessions[session.link].blocked = session.blocked
+        return effects + self.sync_now(now)
+
     def blocked(self, link: int) -> None:
         """Pause anti-entropy requests and responses to a peer whose send buffer is full."""
         if (session := self._session(link)) is not None:

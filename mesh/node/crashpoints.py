@@ -29,6 +29,15 @@ NAMES: Final = (
     "after_reply",
     "after_batch",
 )
+#: The steps of a pruning, in order.
+PRUNING_NAMES: Final = (
+    "pruning_begun",
+    "pruning_built",
+    "pruning_synced",
+    "pruning_closed",
+    "pruning_renamed",
+    "pruning_reopened",
+)
 
 
 def _ignore(name: str) -> None:
@@ -45,7 +54,7 @@ def parse(setting: str) -> tuple[str, int]:
         ValueError: The name or count is invalid, so the test would never crash.
     """
     name, _, count = setting.partition(":")
-    if name not in NAMES:
+    if name not in NAMES + PRUNING_NAMES:
         raise ValueError(
             f"{VARIABLE}={setting!r}: unknown crash point {name!r}; use one of {NAMES}"
         )

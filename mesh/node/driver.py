@@ -147,6 +147,9 @@ class Driver(Generic[E]):
     next_change: trio.Event = field(factory=trio.Event)
     #: Whether the last batch ended with inputs still waiting.
     is_overloaded: bool = False
+    after_batch: Callable[[], None] = lambda: None
+    #: What `alone` waits to run, and the event that ends the wait.
+    _alone: tuple[Callable[[], Input], trio.Event] | None = None
     _windows: Windows = field(factory=Windows)
     _hints: OrderedDict[Address, Found] = field(factory=OrderedDict)
     _first_link: int = 0
@@ -209,6 +212,48 @@ class Driver(Generic[E]):
             for window in seen:
                 window.check()
 
+    async def alone(self, change: Callable[[], Input]) -> float:
+        """
+        Call *change* between two batches, and handle the input that it returns as a batch.
+
+        It may replace the database. If it raises, the engine is therefore reloaded, and the error
+        is raised here. Return how many seconds the node stood still.
+        """
+        began_s, done = 0.0, trio.Event()
+        errors: list[MeshError] = []
+
+        def guarded() -> Input:
+            nonlocal began_s
+            began_s = trio.current_time()
+            try:
+                return change()
+            except Exception as error:
+                errors.append(step.storage_error(error))
+                raise BatchFailed(StorageError(errors[0].message)) from error
+
+        self._alone = guarded, done
+        self.inbox.put_back(())
+        try:
+            await done.wait()
+        finally:
+            self._alone = None
+        if errors:
+            raise errors[0]
+        return trio.current_time() - began_s
+
+    async def _run_alone(self, change: Callable[[], Input], done: trio.Event) -> None:
+        def collect(taken: list[Input], _: list[Effect]) -> list[Effect]:
+            self.readers.close_barrier()
+            # A recording cannot be replayed across a change of the database.
+            self._recorder = None
+            taken.append(change())
+            return self._flush(self._handle(taken[0], self._clock()))
+
+        self._alone = None
+        await self._attempt(collect)
+        self._note_change()
+        done.set()
+
     async def _window(self) -> Window | None:
         if self._windows.current() is None and self.failure is None and self.requests.is_open:
             self.inbox.put_back(())
@@ -234,6 +279,9 @@ class Driver(Generic[E]):
                 if self._rebuild_reason is not None:
                     self._fail([], self._rebuild_reason)
                     continue
+                if self._alone is not None:
+                    await self._run_alone(*self._alone)
+                    continue
                 window = None
                 if self._windows.is_wanted:
                     self.readers.close_barrier()
@@ -257,8 +305,8 @@ class Driver(Generic[E]):
 
     @property
     def _may_wait(self) -> bool:
-        # Neither is an input, so the inbox forgets a wake-up that came during the last batch.
-        return not self._windows.is_wanted and self._rebuild_reason is None
+        # None is an input, so the inbox forgets a wake-up that came during the last batch.
+        return not self._windows.is_wanted and self._rebuild_reason is None and not self._alone
 
     def _wait_until_s(self) -> float:
         due_ms = self.engine.deadline
@@ -299,6 +347,7 @@ class Driver(Generic[E]):
         ):
             self._gather_until_s = began_s + GATHER_S
         self._execute_all(effects)
+        self.after_batch()
         reach("after_batch")
         await self.readers.open_barrier(
             is_answered=any(isinstance(each, Reply) for each in effects)

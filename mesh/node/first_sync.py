@@ -40,6 +40,8 @@ class _FirstContact:
 
 def is_catching_up(node: Node) -> bool:
     """Whether claims must wait for news from a peer."""
+    if node.prunings.holds_claims():
+        return True
     return bool(node.catch_ups.awaited(node.now().mono_ms)) or _awaits_contact(node)
 
 

@@ -51,12 +51,14 @@ from mesh.node.clock import system_now
 from mesh.node.invitations import Admitter
 from mesh.node.pairing import PairingOffer
 from mesh.node.parts import Options, Parts, assemble, open_log
+from mesh.node.pruning import Pruner
 from mesh.node.requests import REQUEST_S_MAX
 from mesh.node.services import Services
 from mesh.node.setup import META_TICKET_PEERS, read_addresses
 from mesh.node.subscriptions import Subscription
 from mesh.node.tunnels import tunnel_rows
 from mesh.replica.enforcement import Enforcement
+from mesh.replica.pruning.exchange import Prunings
 from mesh.replica.replica import Replica
 from mesh.replica.write.genesis import META_MESH
 from mesh.storage import Home, SqliteStore
@@ -250,6 +252,15 @@ class Node:
     def catch_ups(self) -> CatchUps:
         """What this node still lacks of the logs that its peers had when they connected."""
         return self._parts.driver.engine.reconcile.catch_ups
+
+    @property
+    def pruner(self) -> Pruner:
+        return self._parts.pruner
+
+    @property
+    def prunings(self) -> Prunings:
+        """The orders that peers offer; for reading only, like `beats`."""
+        return self._parts.driver.engine.machines.prunings
 
     def expects_peer(self) -> bool:
         """Whether a peer may be about to connect: there is one, and the search has not failed."""

@@ -34,6 +34,7 @@ from mesh.node.file_jobs import FileJobs
 from mesh.node.handshake import ChannelKeys
 from mesh.node.inbox import Inbox
 from mesh.node.links import Links
+from mesh.node.pruning import Pruner
 from mesh.node.recorder import Recorder
 from mesh.node.replay import ReplayResult, replay_with
 from mesh.node.subscriptions import Subscriptions
@@ -83,6 +84,11 @@ class Parts:
     #: The configured addresses to advertise; None means the listening addresses.
     advertise: Sequence[Address] | None = None
     scope: trio.CancelScope = field(factory=trio.CancelScope)
+    pruner: Pruner = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.pruner = Pruner(self.store, self.driver, self.log)
+        self.driver.after_batch = self.pruner.after_batch
 
     def advertised(self) -> tuple[Address, ...]:
         """Return the addresses at which peers should dial this node on its current interfaces."""
@@ -107,6 +113,7 @@ class Parts:
                 await nursery.start(self.links.run, listeners)
                 await nursery.start(self.driver.run)
                 nursery.start_soon(self.file_jobs.run)
+                nursery.start_soon(self.pruner.run)
                 nursery.start_soon(Tunnels(self.links, self.driver).run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)

@@ -174,7 +174,7 @@ class Admission:
         header = entry.header
         lane = self.entry_store.ledger.lane(header.author, header.lane)
         return (
-            (lane is not None and lane.holds(header.seq, entry.id))
+            (lane is not None and (header.seq <= lane.floor or lane.holds(header.seq, entry.id)))
             or entry.id in self.deferred.entries
             or entry.id in self.waiting.entries
         )
@@ -228,7 +228,7 @@ class Admission:
                 outcome.stored.append(entry)
                 outcome.note(change)
                 return True
-            case Placement.HELD:
+            case Placement.HELD | Placement.PRUNED:
                 pass
             case Placement.UNINTRODUCED:
                 self.waiting.put(entry)
@@ -246,7 +246,9 @@ class Admission:
     def _forks_earlier(self, key: LaneKey, seq: int) -> bool:
         """Whether a conflict at position *seq* of a log precedes any fork already known in it."""
         lane = self.entry_store.ledger.lane(*key)
-        return lane is not None and (lane.fork_seq is None or seq < lane.fork_seq)
+        if lane is None or 0 < seq <= lane.floor:
+            return False
+        return lane.fork_seq is None or seq < lane.fork_seq
 
     def refuse(self, entry: Entry, reason: str, outcome: Admitted) -> None:
         """Report a permanently rejected entry."""

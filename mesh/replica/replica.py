@@ -21,7 +21,7 @@ from capability.ops import OP_RELEASE, Op, Release
 from capability.permissions import WRITE
 from capability.verifier import ED25519, Verifier
 from crdt.cells import Dot, dot_entry
-from crdt.classes import define
+from crdt.classes import define, field
 from crdt.codec import encode
 from mesh.core.effects import Effect, Emit, Log, Persist
 from mesh.core.errors import Denied, NotHereYet, StorageError
@@ -37,9 +37,12 @@ from mesh.replica.serving import Serving
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_index import EntryTable
 from mesh.replica.state.entry_store import EntryStore, LaneKey
+from mesh.replica.state.event_drafts import correction
 from mesh.replica.state.load import load_entry_store
 from mesh.replica.write.grants import label_of
 from mesh.replica.write.pending import PendingRows
+from mesh.replica.write.session_grants import SessionGrants
+from mesh.replica.write.stubs import META_STUBS, read_stubs, write_stubs
 from mesh.replica.write.task_ops import TaskOpPlanner
 from mesh.replica.write.writer import Writer
 from mesh.worknode.node_profile import profile_name
@@ -83,6 +86,8 @@ class Replica:
     snapshot_n: int = 0
     #: The wall clock minus the monotonic clock, when they were last read.
     clock_offset_ms: int = 0
+    #: The operations of stubs that wait until this node may write.
+    stubs: list[bytes] = field(factory=list)
 
     @classmethod
     def load(
@@ -132,7 +137,47 @@ class Replica:
             next_cursor=reader.last_cursor() + 1,
             snapshot_n=entry_store.saved_n,
             clock_offset_ms=now.wall_ms - now.mono_ms,
+            stubs=read_stubs(reader.meta(META_STUBS)),
         )
+
+    def reload(self, changed: Iterable[WorknodeId], now: Now) -> None:
+        """
+        Go on with the pruned database that has just been swapped in, and report *changed* items.
+
+        `entry_store` and `store` become new objects, and all local numbers and dots change.
+        """
+        old, verifier = self.entry_store, self.admission.verifier
+        new = load_entry_store(
+            old.reader,
+            mesh_id=self.mesh_id,
+            author=self.author,
+            wall_ms=now.wall_ms,
+            rules=RULES_VERSION,
+            verifier=verifier,
+        )
+        new.clock.observe(old.clock.last)
+        new.store.reported = old.store.reported
+        new.moved.update(old.ledger.lanes(), new.ledger.lanes())
+        new.has_revocation = True
+        new.fold.drafts += [
+            correction(it, new.clock.last) for it in changed if new.store.exists(it)
+        ]
+        self.entry_store = self.writer.entry_store = self.port.entry_store = new
+        self.recovery.entry_store = self.startup_rows.entry_store = new
+        self.writer.session_grants = SessionGrants(new, self.author)
+        self.admission = Admission(new, self.mesh_id, self.author, verifier)
+        self.reissue = Reissue.load(old.reader, new, self.writer)
+        self.snapshot_n = new.saved_n
+        self.stubs = read_stubs(old.reader.meta(META_STUBS))
+        self.port.refresh()
+
+    def write_stubs(self, now: Now) -> list[Effect]:
+        """Write the stubs that wait, if this node may write. The caller seals them."""
+        effects = write_stubs(self.writer, self.stubs, now) if self.stubs else None
+        if effects is None:
+            return []
+        self.stubs = []
+        return effects
 
     # -- reading --------------------------------------------------------------------------------
 
@@ -451,7 +496,9 @@ class Replica:
             except CapabilityError:
                 return "not my header"
             own_log = self.entry_store.ledger.lane(self.author, lane)
-            is_behind = own_log is None or not own_log.holds(header.seq, head.id)
+            is_behind = own_log is None or not (
+                own_log.holds(header.seq, head.id) or own_log.is_pruned(header.seq)
+            )
             if is_behind and not self.recovery.is_active:
                 self._stop_writing(RESTORED)
                 return RESTORED

@@ -85,7 +85,7 @@ class Serving:
         # A peer following a branch requests only a few headers at a time, so look each one up.
         branch = [path.beyond_trunk(seq) if path is not None else None for seq in seqs]
         return [
-            off_main or (author_log.at(seq) if seq in on_main else None)
+            off_main or (author_log.at(seq) if seq in on_main else None) or None
             for seq, off_main in zip(seqs, branch, strict=True)
         ]
 
@@ -122,7 +122,7 @@ class Serving:
             if entry_id is None:
                 break
             entry = self._forwardable(self.entry_store.table.number[entry_id])
-            if entry is None:
+            if entry is None or entry.is_blanked:
                 break
             data = entry.encode()
             if encoded and size + len(data) > bytes_max:
@@ -152,7 +152,7 @@ class Serving:
         for entry_id in ids:
             n = self.entry_store.table.number.get(entry_id)
             entry = None if n is None else self._forwardable(n)
-            if entry is None:
+            if entry is None or entry.is_blanked:
                 continue
             data = entry.encode()
             if encoded and size + len(data) > bytes_max:
@@ -203,6 +203,10 @@ class Serving:
             for lane in (LANE_AUTHORITY, LANE_DATA)
         )
         return authority, data
+
+    def floor(self, author: NodeKey, lane: int) -> int:
+        """Return the seq up to which a lane is pruned, or 0."""
+        return self.entry_store.ledger.floor((author, lane))
 
     def end(self, author: NodeKey, lane: int) -> int | None:
         """Return the seq at which a lane ended, or None."""

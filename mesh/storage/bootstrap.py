@@ -220,3 +220,4 @@ def delete_log(connection: sqlite3.Connection) -> None:
     """Delete the log and everything derived from it."""
     for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
         connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours
+    connection.execute("DROP TABLE IF EXISTS pruning")

@@ -29,6 +29,7 @@ _SIGNATURE_BYTES: Final = 64
 _SIZE_MAX: Final = BUNDLE_BYTES_MAX + BODY_BYTES_MAX + BUNDLE_ENTRIES * 1024
 #: The longest column. Passing it to the decoder avoids its scan for long arrays.
 _LENGTH_MAX: Final = BUNDLE_ENTRIES
+_COLUMNS: Final = 11
 _LEVEL: Final = 6
 _DEPTH_MAX: Final = 3
 
@@ -64,7 +65,14 @@ def pack_entries(entries: Sequence[Entry]) -> bytes:
         tuple(len(entry.body) for entry in entries),
         b"".join(entry.body for entry in entries),
     )
-    packed = zlib.compress(encode(columns, depth_max=_DEPTH_MAX), _LEVEL)
+    # Only a pruned log has this column: the signed size and hash of each blanked body.
+    signed = tuple(
+        (at, entry.header.body_len, entry.header.body_hash)
+        for at, entry in enumerate(entries)
+        if entry.is_blanked
+    )
+    stored = (*columns, signed) if signed else columns
+    packed = zlib.compress(encode(stored, depth_max=_DEPTH_MAX), _LEVEL)
     # Signatures are incompressible.
     data = b"".join([*(entry.signature for entry in entries), packed])
     if unpack_entries(data, len(entries)) != list(entries):
@@ -79,7 +87,7 @@ class Bundle:
     They are kept as columns of fields until complete entries are needed.
     """
 
-    __slots__ = ("_columns", "_ends", "_entries", "_signatures")
+    __slots__ = ("_columns", "_ends", "_entries", "_signatures", "_signed")
 
     def __init__(self, data: bytes, count: int) -> None:
         """
@@ -96,6 +104,9 @@ class Bundle:
             columns: Any = decode(
                 plain, size_max=_SIZE_MAX, depth_max=_DEPTH_MAX, length_max=_LENGTH_MAX
             )
+            (signed,) = columns[_COLUMNS:] or ((),)
+            columns = columns[:_COLUMNS]
+            self._signed = {number: (size, hashed) for number, size, hashed in signed}
             _, author_indexes, _, leaf_indexes, lanes, kinds, seqs, stamps, prevs, sizes, _ = (
                 columns
             )
@@ -174,13 +185,13 @@ class Bundle:
             key = authors[author], lane
             header = Header(
                 *(key[0], lane, seq, prev or last[key], hlc, kind, leaves[leaf]),
-                *(len(body), body_hash(body)),
+                *(self._signed.get(number) or (len(body), body_hash(body))),
             )
             header_bytes = header.encode()
             at = number * _SIGNATURE_BYTES
             signature = self._signatures[at : at + _SIGNATURE_BYTES]
             last[key] = entry_id(header_bytes)
-            yield Entry(last[key], header, header_bytes, signature, body)
+            yield Entry(last[key], header, header_bytes, signature, body, number in self._signed)
 
 
 def unpack_entries(data: bytes, count: int) -> list[Entry]:

@@ -19,6 +19,7 @@ _FILES: Final = (
     "mesh.db.damaged-*",
     "mesh.db.new*",
     "mesh.db.part",
+    "mesh.db.pruning*",
     "index.db.check*",
 )
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 from capability.entry import Entry, decode_header
 from capability.errors import FormError
 from capability.ids import body_hash, entry_id
+from capability.keys import SIGNATURE_BYTES
 from crdt.classes import define, field
 from mesh.core.ports import StoredEntry
 from mesh.storage.bundles import Bundle, pack_entries
@@ -44,16 +45,19 @@ def read_entry(row: tuple[object, ...]) -> Entry:
         header = decode_header(header_bytes)
     except (AssertionError, FormError) as error:
         raise ValueError(f"stored log entry {n} cannot be read: {error}") from error
-    if entry_id(header_bytes) != key or body_hash(body) != header.body_hash:
+    signature, blanked_hash = signature[:SIGNATURE_BYTES], signature[SIGNATURE_BYTES:]
+    if entry_id(header_bytes) != key or body_hash(body) != (blanked_hash or header.body_hash):
         raise ValueError(f"log entry {n} is not the one that was written: its hash is wrong")
-    return Entry(key, header, header_bytes, signature, body)
+    return Entry(key, header, header_bytes, signature, body, bool(blanked_hash))
 
 
 def entry_row(n: int, entry: Entry) -> tuple[object, ...]:
     """Return the values of the `log` table row that stores *entry* as entry number *n*."""
     header = entry.header
     at = header.author, header.lane, header.seq
-    return n, *at, entry.id, entry.header_bytes, entry.signature, entry.body
+    # The header does not have the hash of a blanked body, so that follows the signature.
+    signature = entry.signature + body_hash(entry.body) if entry.is_blanked else entry.signature
+    return n, *at, entry.id, entry.header_bytes, signature, entry.body
 
 
 def is_bundle(row: tuple[Any, ...]) -> bool:

@@ -26,6 +26,7 @@ from mesh.core.records import (
     PutPeer,
     PutPending,
     PutProof,
+    PutPruning,
     PutSnapshot,
     PutTouches,
     Record,
@@ -51,6 +52,7 @@ class MemoryStore:
         "_peers",
         "_pending",
         "_proofs",
+        "_pruning",
         "_snapshot",
         "_table_pages",
         "_touching",
@@ -66,6 +68,7 @@ class MemoryStore:
         self._peers: dict[NodeKey, bytes] = {}
         self._proofs: dict[tuple[NodeKey, int], bytes] = {}
         self._snapshot: tuple[int, bytes] | None = None
+        self._pruning: bytes | None = None
         self._table_pages: dict[int, bytes] = {}
         self._failure: StorageError | None = None
 
@@ -95,9 +98,16 @@ class MemoryStore:
         twin._meta = dict(self._meta)
         twin._peers = dict(self._peers)
         twin._proofs = dict(self._proofs)
+        twin._pruning = self._pruning
         twin._snapshot = self._snapshot
         twin._table_pages = dict(self._table_pages)
         return twin
+
+    def replace_log_with(self, other: MemoryStore) -> None:
+        """Take the log of a pruned store and what derives from it, but keep the local data."""
+        self._entries, self._numbers = other._entries, other._numbers
+        self._touching, self._proofs, self._pruning = other._touching, other._proofs, other._pruning
+        self._snapshot, self._table_pages = other._snapshot, other._table_pages
 
     # ---- writing
 
@@ -116,7 +126,10 @@ class MemoryStore:
             assert not isinstance(record, PutLent | PutTouches), (
                 "an in-memory store takes no bootstrap data"
             )
-            self._apply(record)
+            if isinstance(record, PutPruning):
+                self._pruning = record.data
+            else:
+                self._apply(record)
         self._trim_events()
 
     def _check(self, records: Sequence[Record]) -> None:
@@ -217,6 +230,9 @@ class MemoryStore:
 
     def meta(self, key: str) -> bytes | None:
         return self._meta.get(key)
+
+    def pruning(self) -> bytes | None:
+        return self._pruning
 
     def peers(self) -> list[tuple[NodeKey, bytes]]:
         return sorted(self._peers.items())

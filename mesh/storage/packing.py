@@ -9,6 +9,7 @@ run-length encoded columns take a twentieth.
 from __future__ import annotations
 
 import struct
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, groupby, repeat
 from typing import Any, Final
@@ -81,6 +82,15 @@ def unpack_events(first: int, data: bytes) -> list[Event]:
         raise CodecError(
             f"the stored events from number {first} on are malformed: {error}"
         ) from error
+
+
+def rows_since(rows: Sequence[tuple[Any, ...]], hlc: int) -> Sequence[tuple[Any, ...]]:
+    """Return the rows of events from about *hlc* on, and always the last, which has the cursor."""
+
+    def latest(row: tuple[Any, ...]) -> int:
+        return max((event.hlc for event in unpack_events(row[0], row[2])), default=0)
+
+    return rows[bisect_left(rows[:-1], hlc, key=latest) :]
 
 
 def pack_numbers(numbers: Sequence[int]) -> bytes:

@@ -14,6 +14,7 @@ The database schema, its migrations, and connection setup.
     proof     author, lane, data: fork proofs
     snapshot  one row: n, checksum, data
     page      number, data: the snapshot's entry table (see `mesh.replica.state.paged_index`)
+    pruning   one row: the order and the manifest. Only a pruned database has this table
     fence     one row, rewritten after a failed commit (see `mesh.storage.sqlite`)
 
 The log is keyed by an ascending integer, so a commit appends; random keys would rewrite a page per
@@ -157,6 +158,22 @@ def _add_pages(connection: sqlite3.Connection) -> None:
 
 #: Migration i upgrades version i to i + 1. Only add migrations; never edit them.
 MIGRATIONS: Final[tuple[Migration, ...]] = (_create_tables, _pack_rows, _allow_bundles, _add_pages)
+
+
+#: Added to the format number of a pruned database, so that releases without pruning refuse it.
+PRUNED_FORMAT: Final = 1_000
+
+
+def put_pruning(connection: sqlite3.Connection, data: bytes) -> None:
+    """Store the pruning that the log follows, in the caller's transaction."""
+    connection.execute("DROP TABLE IF EXISTS pruning")
+    connection.execute("CREATE TABLE pruning (data BLOB NOT NULL)")
+    connection.execute("INSERT INTO pruning VALUES (?)", (data,))
+    connection.execute(f"PRAGMA user_version = {PRUNED_FORMAT + len(MIGRATIONS)}")
+
+
+def _migrations_done(version: int) -> int:
+    return version - PRUNED_FORMAT if version > PRUNED_FORMAT else version
 
 
 def is_environment_error(error: sqlite3.Error | OSError) -> bool:
@@ -316,7 +333,7 @@ def _refuse_foreign_database(connection: sqlite3.Connection, path: Path, newest:
             hint="move it away, or choose another --home",
         )
     assert isinstance(version, int)
-    if version > newest:
+    if _migrations_done(version) > newest:
         raise DatabaseRefused(
             f"{path}: written by a newer version (format {version}, this one reads {newest})",
             hint="upgrade worknode-mesh on this machine",
@@ -326,13 +343,14 @@ def _refuse_foreign_database(connection: sqlite3.Connection, path: Path, newest:
 def _upgrade(connection: sqlite3.Connection, migrations: Sequence[Migration]) -> None:
     version = _pragma(connection, "user_version")
     assert isinstance(version, int)
-    for number in range(version, len(migrations)):
+    done = _migrations_done(version)
+    for number in range(done, len(migrations)):
         # A migration and its version number are committed together.
         connection.execute("BEGIN IMMEDIATE")
         try:
             migrations[number](connection)
             connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
-            connection.execute(f"PRAGMA user_version = {number + 1}")
+            connection.execute(f"PRAGMA user_version = {version - done + number + 1}")
             connection.execute("COMMIT")
         except BaseException:
             if connection.in_transaction:

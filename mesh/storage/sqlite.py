@@ -33,11 +33,13 @@ from mesh.core.ports import StoredEntry
 from mesh.core.records import Record
 from mesh.core.timing import Timing
 from mesh.storage.bootstrap import export_all, export_log, export_state, table_page
+from mesh.storage.keyfile import sync_folder
 from mesh.storage.log import Log
-from mesh.storage.packing import unpack_events, unpack_numbers
+from mesh.storage.packing import rows_since, unpack_events, unpack_numbers
 from mesh.storage.rules import is_undamaged
 from mesh.storage.schema import damaged, is_unusable, open_reader, open_writer, storage_error
 from mesh.storage.transaction import LAST_CURSOR, LAST_N, Transaction
+from mesh.storage.wal import wal_of
 
 #: Problems of one kind that `check` reports, to keep the report readable.
 PROBLEMS_MAX: Final = 20
@@ -206,6 +208,66 @@ class SqliteStore:
         """
         copy_database(self._path, path)
 
+    # ---- pruning
+
+    def defer_syncs(self) -> None:
+        """Make commits durable only at checkpoints, for a database that a crash makes useless."""
+        self._writer.execute("PRAGMA synchronous = NORMAL")
+
+    def sync(self) -> None:
+        """Move all commits from the write-ahead log into the file, durably. Raises StorageError."""
+        try:
+            is_busy, *_ = self._writer.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
+        except sqlite3.Error as error:
+            raise storage_error(self._path, "commit", error) from error
+        if is_busy:
+            raise _in_use(self._path)
+
+    def copy_local_data(self, source: SqliteStore, since_hlc: int) -> None:
+        """Copy what the log does not give: metadata, peers, buffered writes, recent events."""
+
+        def write(connection: sqlite3.Connection) -> None:
+            for table in ("meta", "peer", "pending"):
+                rows = source._rows(f"SELECT * FROM {table}")  # noqa: S608 - names of ours
+                connection.executemany(f"INSERT INTO {table} VALUES (?, ?)", rows)  # noqa: S608
+            rows = source._typed((int, int, bytes), "SELECT * FROM events ORDER BY first")
+            recent = rows_since(rows, since_hlc)
+            connection.executemany("INSERT INTO events VALUES (?, ?, ?)", recent)
+
+        self.replace_log(write)
+
+    def replace_with(self, other: SqliteStore, reach: Callable[[str], None]) -> None:
+        """
+        Close *other*, and make its file this store's with one rename. *reach* gets crash points.
+
+        Raises:
+            StorageError: The store is open again, on the old file or the new one.
+        """
+        other.sync()
+        other.close()
+        with self._lock:
+            self.sync()
+            reach("pruning_synced")
+            self._reader.close()
+            self._writer.close()
+            try:
+                # The last connection deletes the write-ahead log. Any other would keep using it.
+                if wal_of(self._path).exists():
+                    raise _in_use(self._path)
+                sync_folder(self._path.parent)
+                reach("pruning_closed")
+                other.path.replace(self._path)
+                reach("pruning_renamed")
+                sync_folder(self._path.parent)
+            except OSError as error:
+                raise storage_error(self._path, "replace the database", error) from error
+            finally:
+                self._writer = open_writer(self._path)
+                self._reader = open_reader(self._path)
+                self._keys.clear()
+                self._log = Log(self._path, self._rows)
+        reach("pruning_reopened")
+
     # ---- reading
 
     def _rows(self, statement: str, *values: object) -> list[tuple[object, ...]]:
@@ -288,6 +350,11 @@ class SqliteStore:
         rows = self._typed((bytes,), "SELECT value FROM meta WHERE key = ?", key)
         return rows[0][0] if rows else None
 
+    def pruning(self) -> bytes | None:
+        if not self._rows("SELECT 1 FROM sqlite_master WHERE name = 'pruning'"):
+            return None
+        return b"".join(data for (data,) in self._typed((bytes,), "SELECT data FROM pruning"))
+
     def peers(self) -> list[tuple[NodeKey, bytes]]:
         return self._typed((bytes, bytes), "SELECT node, data FROM peer ORDER BY node")
 
@@ -368,6 +435,13 @@ class SqliteStore:
                 raise
             return [error.message]
         return problems
+
+
+def _in_use(path: Path) -> StorageError:
+    return StorageError(
+        f"{path}: cannot replace the database while a backup or another program reads it",
+        hint="try again when that has ended",
+    )
 
 
 def copy_database(source_path: Path, path: Path) -> None:

@@ -21,6 +21,7 @@ from mesh.core.records import (
     PutPeer,
     PutPending,
     PutProof,
+    PutPruning,
     PutSnapshot,
     PutTouches,
     Record,
@@ -29,6 +30,7 @@ from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting
 from mesh.storage.log import bundle_row, entry_row, read_entry
 from mesh.storage.packing import EVENTS_PER_ROW, pack_events, pack_numbers, unpack_events
 from mesh.storage.rules import bundle_checksum, events_kept_from, snapshot_checksum
+from mesh.storage.schema import put_pruning
 
 #: Worknode integer keys cached between commits. An estimate: 5 MB.
 KEYS_MAX: Final = 32_768
@@ -91,6 +93,8 @@ class Transaction:
         for record in records:
             if isinstance(record, PutLent | PutTouches):
                 self._write_backfill(record)
+            elif isinstance(record, PutPruning):
+                put_pruning(self._connection, record.data)
             else:
                 self._write(record)
         self._write_entries()

@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from capability.ops import NS_CONFIG
 from crdt.cells import SET, CellKey, DotCell
 
 if TYPE_CHECKING:
-    from mesh.worknode.reading import Readable
     from mesh.worknode.store import Store
 
 _Document = TypeVar("_Document")
@@ -35,6 +34,15 @@ POINTER: Final = struct.Struct(">32sII")
 _STRUCTURAL: Final = frozenset({"id", "short", "parent", "entry", "kind", "status", "stage", "at"})
 
 
+class Redactable(Protocol):
+    """A state with redactions, and the entries that they point into."""
+
+    @property
+    def store(self) -> Store: ...
+
+    def body_of(self, entry_id: bytes, /) -> bytes: ...
+
+
 def _pointers(store: Store) -> list[bytes]:
     cell = store.cell(store.root, REDACTIONS)
     if not isinstance(cell, DotCell):
@@ -48,7 +56,7 @@ def redacted_entries(store: Store) -> list[bytes]:
     return [POINTER.unpack(pointer)[0] for pointer in _pointers(store)]
 
 
-def redactions(replica: Readable) -> dict[bytes, str]:
+def redactions(replica: Redactable) -> dict[bytes, str]:
     """
     Return the secrets to hide from output, keyed by their encoded location in the log.
 
@@ -66,7 +74,7 @@ def redactions(replica: Readable) -> dict[bytes, str]:
     return {pointer: secret for pointer, secret in secrets if len(secret) >= SECRET_CHARS_MIN}
 
 
-def secrets_of(replica: Readable) -> list[str]:
+def secrets_of(replica: Redactable) -> list[str]:
     """
     Return the texts to hide from output, longest first, since one may contain another.
 
@@ -80,7 +88,7 @@ def secrets_of(replica: Readable) -> list[str]:
     return sorted(unique, key=len, reverse=True)
 
 
-def redacted(replica: Readable, value: _Document) -> _Document:
+def redacted(replica: Redactable, value: _Document) -> _Document:
     """Return a JSON or field value with each redacted secret replaced by a placeholder."""
     secrets = secrets_of(replica)
     result: _Document = replace_secrets(value, secrets) if secrets else value

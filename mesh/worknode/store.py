@@ -20,6 +20,7 @@ from typing import Final, Protocol, TypeAlias
 from capability.columns import Registers
 from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_REGISTER
+from capability.pruning import PrunedKeys
 from crdt.cells import (
     DOT_INDEX_BITS,
     REGISTER,
@@ -40,6 +41,7 @@ from mesh.worknode.origin_index import OriginIndex
 from mesh.worknode.origins import Origin, Origins
 from mesh.worknode.page_store import PageStore
 from mesh.worknode.record import (
+    STUB,
     Creation,
     Worknode,
     has_finished_flag,
@@ -111,6 +113,7 @@ class Store:
     maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
+    pruned_keys: PrunedKeys = field(factory=PrunedKeys, repr=False, eq=False)
     finder: Finder | None = field(default=None, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
     _rare_followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)
@@ -417,12 +420,12 @@ class Store:
         """
         Return the dot and data of the create that decides an item's kind; None if there is none.
 
-        Of several, that is the one with the lowest id.
+        Of several, that is the one with the lowest id. A stub counts only if there is no other.
         """
         creates = self._creates(node)
         if len(creates) < 2:
             return next(iter(creates.items()), None)
-        return min(creates.items(), key=lambda item: self.dot_id(item[0]))
+        return min(creates.items(), key=lambda it: (it[1].kind == STUB, self.dot_id(it[0])))
 
     def _creates(self, node: WorknodeId) -> Mapping[Dot, Creation]:
         record = self.worknodes.unpacked(node)

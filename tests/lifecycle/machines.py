@@ -13,6 +13,7 @@ from mesh.gossip.catch_up import CatchUps
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.dispatch import OPERATIONS, perform
+from mesh.replica.pruning.exchange import Prunings
 from mesh.swarm.heartbeats import Beats
 from mesh.worknode.lifecycle.history import history_of
 from mesh.worknode.task import RETRY_MS_MAX
@@ -62,6 +63,10 @@ class Machine(Node):
     @property
     def catch_ups(self):
         return CatchUps(self.replica.port)
+
+    @property
+    def prunings(self):
+        return Prunings(self.replica, None, None)
 
     def now(self):
         return self.memory.now

@@ -140,7 +140,9 @@ def tip_of(entry_store: EntryStore, author: NodeKey, lane: int, before: int | No
 
     seq = covered[0]
     if before is not None:
-        seq = bisect_left(range(1, seq + 1), before, key=lambda n: table.hlcs[table.number[at(n)]])
+        seqs = [*log.seqs(1, seq)] if log.floor else range(1, seq + 1)
+        count = bisect_left(seqs, before, key=lambda n: table.hlcs[table.number[at(n)]])
+        seq = seqs[count - 1] if count else 0
     return (seq, at(seq)) if seq else None
 
 

@@ -185,7 +185,10 @@ class Backfill:
         self.replica.entry_store.is_behind = False
         return [Persist((PutMeta(META_BACKFILL, b""),)), Log("info", "loan.whole", ())]
 
+    def stop(self) -> None:
+        self.sender_key, self.deadline, self._asked = NodeKey(b""), None, None
+
     def _give_up(self, why: str) -> list[Effect]:
         # The bootstrap verifier sees this mark and rebuilds the engine without the data.
-        self.sender_key, self.deadline, self._asked = NodeKey(b""), None, None
+        self.stop()
         return [Persist((PutMeta(META_BOOTSTRAP_FAILED, why.encode()),))]

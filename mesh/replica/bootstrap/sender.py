@@ -248,6 +248,8 @@ class BootstrapSender:
         # A node with unverified bootstrap data of its own must not pass it on.
         if replica.table.last < BOOTSTRAP_ENTRIES_MIN or entry_store.unverified_n:
             return False
+        if entry_store.ledger.pruning is not None:
+            return False
         reads_pages = self.peers[link].features & FEATURE_EVICTED_FILES
         if replica.store.pages and not reads_pages and not _is_backfill(message):
             return False

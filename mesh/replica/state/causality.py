@@ -21,6 +21,7 @@ from typing import Final
 from capability.entry import LANE_DATA
 from capability.ids import NodeKey
 from capability.limits import HEADS_MAX
+from crdt.codec import INT_MAX
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.state.witnesses import WITNESSES_MIN
 
@@ -81,7 +82,8 @@ def _backwards(entry_store: EntryStore, author: NodeKey, before: int) -> Iterato
     for by, number in entry_store.ledger.lanes() if far else ():
         if number == LANE_DATA and (lane := entry_store.ledger.lane(by, number)) is not None:
             last += map(table.number.__getitem__, lane.branches)
-            main = (table.number[lane.at(seq)] for seq in range(len(lane), 0, -1))
+            seqs = range(len(lane), max(lane.floor - 1, 0), -1)
+            main = (table.number[lane.at(seq)] for seq in seqs)
             last += islice((n for n in main if by == author or table.should_apply(n)), 1)
     yield from sorted((n for n in last if n <= far), reverse=True)
 
@@ -95,7 +97,7 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     """
     Return whether the author of entry number *later* had already seen entry *earlier*.
 
-    None means that this depends on an entry that has not arrived or is not sealed yet. For entries
+    None means that this depends on an entry that is pruned, absent or not sealed. For entries
     that list no causal dependencies, such as those of the first release, only the author's own log
     is considered.
 
@@ -104,8 +106,18 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     table = entry_store.table
     author, seq, hlc = table.authors[earlier], table.seqs[earlier], table.hlcs[earlier]
 
+    ledger = entry_store.ledger
+    recorded = ledger.pruning.manifest.seen.get(table.ids[earlier]) if ledger.pruning else None
+    first_seqs = recorded or {author: seq}
+
     def follows(n: int) -> bool:
-        return table.authors[n] == author and table.seqs[n] >= seq
+        return table.seqs[n] >= first_seqs.get(table.authors[n], INT_MAX)
+
+    def is_settled(n: int) -> bool:
+        return table.seqs[n] <= ledger.floor((table.authors[n], table.lanes[n]))
+
+    # Up to the floors, the manifest has every sighting of a gate. Nothing there saw a later entry.
+    ends_at_floors = ledger.pruning is not None and (bool(recorded) or not is_settled(earlier))
 
     if follows(later):
         return True
@@ -115,7 +127,7 @@ def seen_before(entry_store: EntryStore, later: int, earlier: int) -> bool | Non
     todo, is_complete = [later], True
     while todo:
         n = todo.pop()
-        if n in visited or table.hlcs[n] <= hlc:
+        if n in visited or table.hlcs[n] <= hlc or (ends_at_floors and is_settled(n)):
             continue
         visited.add(n)
         parents = _parents(entry_store, n)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final
 
 from capability.authority import Authority
-from capability.data_body import Data, parse_op
+from capability.data_body import Data, is_padding, parse_op
 from capability.entry import Entry
 from capability.ids import NodeKey, WorknodeId
 from capability.ledger import Ledger
@@ -44,6 +44,7 @@ from mesh.replica.state.event_drafts import Draft, EntryInfo, EventDrafts, corre
 from mesh.replica.state.fast_path import PlainFold
 from mesh.replica.state.required import origins_in
 from mesh.worknode.origins import Stops
+from mesh.worknode.record import STUB
 from mesh.worknode.store import STATUS, Creation, Origin, Origins, Store
 from mesh.worknode.task_state import Step
 
@@ -241,13 +242,17 @@ class Fold:
         for index in left:
             op = parse_op(data, index)
             if op is None:
-                self.refuse("malformed or unknown operation")
+                self._refuse_malformed(data, index)
             elif only is None or op.node in only:
                 self.fold_op(context, index, op)
         if moves:
             self.store.move(moves)
         if not self.is_quiet:
             self.drafts.extend(events.drafts())
+
+    def _refuse_malformed(self, data: Data, index: int) -> None:
+        if self.ledger.pruning is None or not is_padding(data.ops[index]):
+            self.refuse("malformed or unknown operation")
 
     def _authority(self, facts: EntryInfo) -> Authority | None:
         if facts.n in self.table.adopted:
@@ -341,6 +346,8 @@ class Fold:
 
         match payload:
             case Create(kind=kind, schema=schema, mode=mode, pos=pos):
+                if self.ledger.pruning is not None and node in store.pruned_keys:
+                    kind = STUB
                 store.create(node, at, Creation(kind, schema, mode, pos, hlc))
             case MultiValue(ns, name, value, kills):
                 key = (ns, name, MULTI)

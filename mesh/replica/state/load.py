@@ -16,6 +16,7 @@ from capability.errors import FormError
 from capability.form import record
 from capability.ids import NodeKey, root_worknode
 from capability.ledger import Change, Ledger
+from capability.pruning import Pruning, decode_pruning
 from capability.verifier import ED25519, Verifier
 from crdt.codec import decode
 from crdt.errors import CodecError
@@ -55,16 +56,41 @@ def load_entry_store(
     if saved is None or not 0 < saved[0] <= reader.last_n():
         saved = None
     try:
-        return _load(_empty(reader, mesh_id, author, verifier), saved, wall_ms=wall_ms, rules=rules)
+        return _load(
+            empty_entry_store(reader, mesh_id, author, verifier),
+            saved,
+            wall_ms=wall_ms,
+            rules=rules,
+        )
     except (snapshot.Unreadable, DamagedRecord):
         # The snapshot may have been partly restored, so start again from an empty state.
-        return _load(_empty(reader, mesh_id, author, verifier), None, wall_ms=wall_ms, rules=rules)
+        return _load(
+            empty_entry_store(reader, mesh_id, author, verifier), None, wall_ms=wall_ms, rules=rules
+        )
 
 
-def _empty(reader: LogReader, mesh_id: bytes, author: NodeKey, verifier: Verifier) -> EntryStore:
-    table = EntryTable()
+def empty_entry_store(
+    reader: LogReader, mesh_id: bytes, author: NodeKey, verifier: Verifier
+) -> EntryStore:
+    """Return a store without entries, ready for those of the log in *reader*."""
+    table, pruning = EntryTable(), stored_pruning(reader)
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
-    return EntryStore(Ledger(mesh_id), table, store, Clock(), reader, author, verifier.data)
+    if pruning is not None:
+        store.pruned_keys = pruning.manifest.keys
+    ledger = Ledger(mesh_id, pruning=pruning)
+    return EntryStore(ledger, table, store, Clock(), reader, author, verifier.data)
+
+
+def stored_pruning(reader: LogReader) -> Pruning | None:
+    """Return the pruning that the stored log follows, if any. Raises StorageError."""
+    data = reader.pruning()
+    try:
+        return None if data is None else decode_pruning(data)
+    except FormError as error:
+        raise StorageError(
+            f"the stored pruning cannot be read: {error}",
+            hint="the log is damaged; run `mesh doctor`",
+        ) from error
 
 
 def _load(

@@ -8,7 +8,7 @@ position, grant or time. Start-up reads only the pages that the entries after th
 from __future__ import annotations
 
 import zlib
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
@@ -140,7 +140,7 @@ class PagedEntries:
 
 @define(eq=False)
 class PagedLane:
-    """One author's data in *past*; implements `capability.lane.LanePrefix`."""
+    """One author's data in *past*; implements `capability.lane_prefix.LanePrefix`."""
 
     past: PagedEntries
     author: NodeKey
@@ -150,12 +150,26 @@ class PagedLane:
             seqs, pages = self.past.contents.starts[self.author]
             at = bisect_right(seqs, seq) - 1
             page = self.past.page(pages[at])
-            row = page.written()[self.author][seq - seqs[at]]
+            rows = page.written()[self.author]
+            # Pruned entries leave gaps.
+            row = rows[min(seq - seqs[at], len(rows) - 1)]
+            if page.seqs[row] != seq:
+                row = rows[bisect_left(rows, seq, key=page.seq)]
         except LookupError as error:
             raise DamagedRecord.of(
                 "the log index", f"no index page has entry {seq} of author {self.author.hex()[:8]}"
             ) from error
         return page.id(row), page.hlcs[row], page.leaf(row)
+
+    def first_from(self, seq: int) -> int | None:
+        seqs, pages = self.past.contents.starts.get(self.author, ((), ()))
+        at = bisect_right(seqs, seq)
+        if at:
+            page = self.past.page(pages[at - 1])
+            rows = page.written()[self.author]
+            if (found := bisect_left(rows, seq, key=page.seq)) < len(rows):
+                return page.seq(rows[found])
+        return seqs[at] if at < len(seqs) else None
 
     def citing(self, leaf: bytes) -> Iterator[int]:
         for page, row in map(self.past.row, self.past.citing(leaf)):

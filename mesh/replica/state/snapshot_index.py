@@ -83,9 +83,12 @@ def restore(
     table.adopted.update(_positions_of(table.verdicts, adopted))
     for n in table.adopted:
         table.verdicts[n] = Verdict.COUNTS
-    entry_store.kept = {n: decode_entry(data) for n, data in kept}
+    ledger = entry_store.ledger
+    is_pruned = ledger.pruning is not None
+    entry_store.kept = {n: decode_entry(data, may_be_blanked=is_pruned) for n, data in kept}
     for n, entry in entry_store.kept.items():
-        if not 0 < entry.header.seq <= n <= table.last:
+        header = entry.header
+        if not max(1, header.seq - ledger.floor((header.author, header.lane))) <= n <= table.last:
             raise ValueError(f"the snapshot has a log entry at the impossible position {n}")
         table.number[entry.id], table.lanes[n] = n, entry.header.lane
     if past.count in last:
@@ -107,18 +110,23 @@ def _contents(full: Any, starts: Any, cited: Any) -> PageDirectory:
 
 
 def _restore_ledger(entry_store: EntryStore) -> None:
-    table, tips = entry_store.table, []
+    table, ledger, tips = entry_store.table, entry_store.ledger, []
+    count = 0 if ledger.pruning is None else ledger.pruning.manifest.count
     for entry in entry_store.kept.values():
+        beyond_floor = entry.header.seq - ledger.floor((entry.header.author, entry.header.lane))
         if entry.header.lane == LANE_AUTHORITY:
-            entry_store.ledger.add(entry)
+            ledger.add(entry)
+            count += beyond_floor > 0
         else:
             tips.append(entry)
-    if len(entry_store.kept) - len(tips) + sum(tip.header.seq for tip in tips) != table.last:
+            count += beyond_floor
+    if count != table.last:
         raise ValueError(f"the logs in the snapshot do not add up to its {table.last} entries")
     doubted = _invalid_or_adopted(table)
     for tip in tips:
         author = tip.header.author
-        lane = Lane.ending_with(entry_store.ledger.mesh_id, tip, PagedLane(table.past, author))
+        floor = ledger.floor((author, LANE_DATA))
+        lane = Lane.ending_with(ledger.mesh_id, tip, PagedLane(table.past, author), floor)
         entry_store.ledger.restore(author, lane, doubted.get(author, ()))
 
 

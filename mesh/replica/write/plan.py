@@ -22,7 +22,7 @@ from crdt.classes import define, field
 from crdt.codec import INT_MAX, Value, encode
 from crdt.errors import CodecError
 from crdt.hlc import COUNTER_BITS
-from mesh.core.errors import BackPressure, NotFound, Precondition, UsageError
+from mesh.core.errors import BackPressure, NotFound, Precondition, Pruned, UsageError
 from mesh.core.limits import TEXT_BYTES_MAX, TREE_DEPTH_MAX
 from mesh.core.writes import (
     AddToSet,
@@ -177,6 +177,11 @@ class Planner:
                 )
             node = origin.parent
         node, origin = self.identify(write)
+        if node in self.store.pruned_keys:
+            raise Pruned(
+                f"the item with this key, {node.hex()[:8]}, has ended and was pruned",
+                hint="to do the work again, give it another key",
+            )
         self.fresh[node] = origin
 
     def _check_move(self, write: Move) -> None:

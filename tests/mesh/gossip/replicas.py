@@ -178,6 +178,9 @@ class FakeReplica:
     def fork_proof(self, author: bytes, lane: int) -> Proof | None:
         return self.lanes.get((author, lane), Lane()).proof
 
+    def floor(self, author: bytes, lane: int) -> int:
+        return 0
+
     def end(self, author: bytes, lane: int) -> int | None:
         return None
 

@@ -1,0 +1,74 @@
+"""
+Blanking: what remains of a data entry's body when some of its operations go.
+
+An operation becomes padding of the same size. So the others keep their dots, and redactions, which
+point into bodies, keep their offsets.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from attrs import evolve
+
+from capability.data_body import Data, encode_data, is_padding, padding, parse_op
+from capability.ids import WorknodeId
+from capability.ops import Op, Register
+from crdt.cells import REGISTER, RegisterCell, dot
+from crdt.classes import define, field
+from crdt.codec import Value, encode
+from crdt.hlc import milliseconds
+from mesh.replica.pruning.choice import Choice
+from mesh.replica.state.entry_store import EntryStore
+from mesh.worknode.erasure import erased_operation
+
+#: The body of an entry that stays only because it is a lane's floor.
+EMPTY_BODY: Final = encode_data(Data(b"", (), 0, b"", (), (), ()))
+
+
+@define
+class Blanking:
+    """Applies a choice to the bodies of entries."""
+
+    entry_store: EntryStore
+    choice: Choice
+    #: The items from which text was erased.
+    erased: set[WorknodeId] = field(factory=set)
+
+    def body(self, n: int, data: Data) -> bytes:
+        """Return the new body of entry *n*; `EMPTY_BODY` if none of its operations stays."""
+        if all(node in self.choice.items for node in data.nodes):
+            return EMPTY_BODY
+        operations = tuple(self._operation(n, data, index) for index in range(len(data.ops)))
+        if all(map(is_padding, operations)):
+            return EMPTY_BODY
+        return encode_data(evolve(data, ops=operations))
+
+    def may_change(self, data: Data) -> bool:
+        choice = self.choice
+        is_named = any(node in choice.items or node in choice.thinned for node in data.nodes)
+        return is_named or bool(choice.secrets) or not data.ops
+
+    def _operation(self, n: int, data: Data, index: int) -> Value:
+        fields, op = data.ops[index], parse_op(data, index)
+        if op is None or not isinstance(fields, tuple):
+            return fields
+        if op.node in self.choice.items or self._is_overwritten(n, index, op):
+            return padding(len(encode(fields)))
+        if not self.choice.secrets:
+            return fields
+        clean = erased_operation(fields, self.choice.secrets)
+        if clean != fields:
+            self.erased.add(op.node)
+        return clean
+
+    def _is_overwritten(self, n: int, index: int, op: Op) -> bool:
+        write, table = op.payload, self.entry_store.table
+        if op.node not in self.choice.thinned or not isinstance(write, Register):
+            return False
+        cell = self.entry_store.store.cell(op.node, (write.ns, write.name, REGISTER))
+        if not isinstance(cell, RegisterCell) or cell.dot == dot(n, index):
+            return False
+        # An invalid write that is the later one may still be adopted.
+        is_earlier = table.hlcs[n] - op.age <= cell.hlc
+        return is_earlier and milliseconds(cell.hlc) < self.choice.horizon_ms

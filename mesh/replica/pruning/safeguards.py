@@ -1,0 +1,125 @@
+"""The checks that keep a node from swapping in a pruned database that would lose work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
+
+from capability.entry import LANE_AUTHORITY, LANE_DATA
+from capability.ids import TRASH, WorknodeId
+from capability.pruning import Pruning
+from mesh.core.errors import Precondition
+from mesh.replica.pruning.choice import is_task
+from mesh.replica.pruning.compose import Composed
+from mesh.replica.replica import Replica
+from mesh.replica.state.entry_store import EntryStore
+from mesh.worknode.gates import lineage
+from mesh.worknode.lifecycle.status import status_of
+from mesh.worknode.statehash import leaf
+from mesh.worknode.task_state import ENDED
+
+
+class PruningRefused(Precondition):
+    """This node keeps its data, because the pruning would lose work."""
+
+
+def own_log_differs() -> PruningRefused:
+    return PruningRefused(
+        "the pruning has another version of this node's own log, as after a restore or a copy",
+        hint="stop the node, and run `mesh doctor --repair`",
+    )
+
+
+def twin_pruning() -> PruningRefused:
+    return PruningRefused(
+        "the pruning does not build on the one that this node has, so two keepers have pruned",
+        hint="let the keeper sync with this node, and run `mesh prune` there again",
+    )
+
+
+def check_floors(replica: Replica, pruning: Pruning) -> None:
+    """Refuse a pruning that lowers a floor, or that contradicts this node's own lanes."""
+    ledger, manifest = replica.entry_store.ledger, pruning.manifest
+    for key, (seq, _) in manifest.floors.items():
+        if ledger.floor(key) > seq:
+            raise twin_pruning()
+    for number in (LANE_AUTHORITY, LANE_DATA):
+        if (tip := manifest.floors.get((replica.author, number))) is None:
+            continue
+        lane = ledger.lane(replica.author, number)
+        if lane is None or lane.lacks(tip[0]):
+            if not replica.recovery.is_active:
+                raise own_log_differs()
+        elif not lane.holds(*tip):
+            raise own_log_differs()
+
+
+def check_open_work(
+    old: EntryStore, new: EntryStore, late: AbstractSet[WorknodeId]
+) -> Iterator[None]:
+    """
+    Refuse a pruning that drops a task which was open at its floors.
+
+    Only a node that has every entry up to the floors can know that. Tasks that were reopened since,
+    by the *late* writes or a revocation, do not count.
+    """
+    pruning = new.ledger.pruning
+    assert pruning is not None
+    if not _reaches_floors(old, pruning):
+        return
+    for node in old.store.unfinished():
+        yield
+        if node in new.store.origins or not _is_open(old, node):
+            continue
+        # Restoring an archived ancestor reopens it, too.
+        path = [it for it in lineage(old.store, node) if not new.store.exists(it)]
+        if late.isdisjoint(path) and all(_is_settled(old, pruning, it) for it in path):
+            raise PruningRefused(
+                f"the pruning drops the task {node.hex()[:8]}, which is open on this node",
+                hint="export what you need; if the task may go, cancel it and restart the node",
+            )
+
+
+def _reaches_floors(old: EntryStore, pruning: Pruning) -> bool:
+    earlier, manifest = old.ledger.pruning, pruning.manifest
+    # A manifest does not list the lanes that earlier prunings dropped.
+    is_next = pruning.order.generation == (earlier.order.generation if earlier else 0) + 1
+    if old.is_behind or not is_next:
+        return False
+    for key, tip in {**manifest.floors, **manifest.departed}.items():
+        lane = old.ledger.lane(*key)
+        if lane is None or not lane.holds(*tip):
+            return False
+    return True
+
+
+def _is_open(old: EntryStore, node: WorknodeId) -> bool:
+    store = old.store
+    if not is_task(store, node) or store.tree.is_ancestor(TRASH, node):
+        return False
+    return status_of(store.worknodes[node], store.task_state(node)) not in ENDED
+
+
+def _is_settled(old: EntryStore, pruning: Pruning, node: WorknodeId) -> bool:
+    """Whether all entries that name an item are plainly valid, and none is beyond the floors."""
+    table, manifest = old.table, pruning.manifest
+    for n in old.touching(node):
+        key = table.authors[n], LANE_DATA
+        last, _ = manifest.floors.get(key) or manifest.departed.get(key) or (0, b"")
+        if not table.should_apply(n) or n in table.adopted or table.seqs[n] > last:
+            return False
+    return True
+
+
+def check_kept_item(old: EntryStore, new: EntryStore, composed: Composed, node: WorknodeId) -> None:
+    """On the keeper, refuse a pruning that changes an item which it is meant to keep."""
+    if node in composed.choice.items or node in composed.erased:
+        return
+    if leaf(old.store, node) == leaf(new.store, node):
+        return
+    # A late write may have to wait for a stub.
+    if max(old.touching(node), default=0) <= composed.choice.floors.last:
+        raise PruningRefused(
+            f"the pruning would change the item {node.hex()[:8]}, which is meant to stay",
+            hint="nothing was removed; try again, and report it if it happens again",
+        )

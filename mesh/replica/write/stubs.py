@@ -1,0 +1,156 @@
+"""
+Stubs: pruned items, created again because a late write names them.
+
+An operation needs the origins of its item and of all ancestors. A member that prunes still has them
+in its old database, so it restates those that late writes need. A task comes back as a `STUB`,
+which cannot be claimed, and has its text only if a late write set its status. Any other item comes
+back with its kind and registers.
+
+The operations are stored with the new database, and signed once the node may write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from attrs import evolve
+
+from capability import ops
+from capability.data_body import Data, build_data, decode_data, encode_data, parse_op
+from capability.entry import LANE_DATA
+from capability.form import array, binary
+from capability.ids import WorknodeId
+from capability.ops import Op
+from capability.values import TAG_NODE
+from crdt.cells import RegisterCell
+from crdt.classes import define, field
+from crdt.codec import Value, decode, encode
+from mesh.core.effects import Effect, Persist
+from mesh.core.errors import Denied, Precondition
+from mesh.core.inputs import Now
+from mesh.core.records import PutMeta
+from mesh.replica.state.dots import is_status_echo
+from mesh.replica.write.writer import Writer
+from mesh.worknode.erasure import erased
+from mesh.worknode.record import CLAIMABLE, STUB
+from mesh.worknode.store import STATUS, Store
+
+#: The unsigned operations, each as a body. The `age` of a register write is its timestamp.
+META_STUBS: Final = "stubs"
+
+
+@define
+class LateWrites:
+    """The items that operations name, but whose origins a pruned replica did not have."""
+
+    named: set[WorknodeId] = field(factory=set)
+    #: Those whose status was set, as by a reopening.
+    reopened: set[WorknodeId] = field(factory=set)
+
+    def add(self, data: Data, store: Store) -> None:
+        for op in filter(None, (parse_op(data, index) for index in range(len(data.ops)))):
+            write = op.payload
+            nodes = [op.node, *_items_in(getattr(write, "value", None))]
+            if isinstance(write, ops.Create | ops.Move):
+                nodes.append(write.parent)
+            self.named.update(node for node in nodes if not store.exists(node))
+            is_status = isinstance(write, ops.Register) and (write.ns, write.name) == STATUS
+            if is_status and not is_status_echo(op) and op.node not in store.origins:
+                self.reopened.add(op.node)
+
+    def stubs(self, old: Store, new: Store, secrets: Sequence[str]) -> list[bytes]:
+        """Return the operations that restate what *new* lacks of these items, as bodies."""
+        needed: dict[WorknodeId, None] = {}
+        todo, visited = sorted(self.named), set()
+        for node in todo:
+            if node in visited or new.exists(node) or not old.exists(node):
+                continue
+            visited.add(node)
+            # An item with an origin has a create that waits, and is itself late.
+            if node not in new.origins:
+                needed[node] = None
+            todo += filter(None, (old.origins[node].parent, old.parent(node)))
+        restated = [
+            op
+            for node in sorted(needed, key=lambda node: _depth(old, node))
+            for op in _restated(old, node, secrets, is_reopened=node in self.reopened)
+        ]
+        restated.sort(key=lambda op: op.code != ops.OP_CREATE)
+        return [encode_data(build_data([op])) for op in restated]
+
+
+def _items_in(value: Value) -> Iterable[WorknodeId]:
+    match value:
+        case (tag, bytes(node)) if tag == TAG_NODE:
+            return (WorknodeId(node),)
+        case tuple():
+            return [node for item in value for node in _items_in(item)]
+    return ()
+
+
+def _depth(store: Store, node: WorknodeId) -> int:
+    depth = 0
+    while (origin := store.origins.get(node)) is not None:
+        depth, node = depth + 1, origin.parent
+    return depth
+
+
+def _restated(
+    old: Store, node: WorknodeId, secrets: Sequence[str], *, is_reopened: bool
+) -> Iterator[Op]:
+    origin, creation, parent = old.origins[node], old.creation(node), old.parent(node)
+    assert creation is not None
+    made = creation[1]
+    kind = STUB if made.kind in CLAIMABLE else made.kind
+    create = ops.Create(*origin, kind, made.schema, ops.MODE_AP, made.position)
+    yield Op(ops.OP_CREATE, 0, node, (), create)
+    if parent is not None and parent != origin.parent:
+        yield Op(ops.OP_MOVE, 0, node, (), ops.Move(parent, old.position(node)))
+    for (ns, name, _), cell in sorted(old.worknodes[node].cells.items()):
+        is_wanted = kind != STUB or (is_reopened and ns == ops.NS_PLAIN)
+        if is_wanted and isinstance(cell, RegisterCell):
+            write = ops.Register(ns, name, erased(cell.value, secrets))
+            yield Op(ops.OP_REGISTER, cell.hlc, node, (), write)
+
+
+def stubs_record(bodies: Sequence[bytes]) -> PutMeta:
+    return PutMeta(META_STUBS, encode(bodies) if bodies else b"")
+
+
+def read_stubs(data: bytes | None) -> list[bytes]:
+    """Decode the value of `META_STUBS`. Raises CodecError or FormError if it is damaged."""
+    if not data:
+        return []
+    bodies = array(decode(data, size_max=len(data)), "stubs", most=len(data))
+    return [binary(body, "stub", most=len(data)) for body in bodies]
+
+
+def write_stubs(writer: Writer, bodies: Sequence[bytes], now: Now) -> list[Effect] | None:
+    """Apply the operations in *bodies*; the caller seals them. None if the node may not write."""
+    try:
+        writer.may_write(LANE_DATA)
+    except Precondition:
+        return None
+    grants, effects = writer.session_grants, list[Effect]()
+    if not (candidates := grants.candidates(b"", now)):
+        return None
+    for body in bodies:
+        op = parse_op(decode_data(body), 0)
+        if op is None:
+            continue
+        origins = writer.entry_store.store.authorization_origins()
+        try:
+            authority = grants.covering([op], b"", now, origins=origins)
+        except Denied:
+            if op.code != ops.OP_CREATE:
+                continue
+            # Even an invalid create states its origin.
+            authority = candidates[0]
+        effects += writer.open(authority, b"", 1, len(body), now)
+        group = writer.group
+        assert group is not None
+        group.size += len(body)
+        age = max(0, group.facts.hlc - op.age) if op.code == ops.OP_REGISTER else 0
+        writer.put(group, evolve(op, age=age))
+    return [*effects, Persist((stubs_record(()),))]
