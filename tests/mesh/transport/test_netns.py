@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ HOSTS = {f"wna{TAG}": "10.78.0.1", f"wnb{TAG}": "10.78.0.2"}
 
 pytestmark = [pytest.mark.full, pytest.mark.netns]
 
+#: It runs until it is killed: a machine that has found the other may not have been found yet.
 FINDER = """
 import sys, trio
 from mesh.core.inputs import Found
@@ -25,28 +27,20 @@ from mesh.transport.discovery import Announcement, Discovery, Missing
 from mesh.transport.interfaces import reachable_at
 
 async def main():
-    port, seconds = int(sys.argv[1]), float(sys.argv[2])
+    port = int(sys.argv[1])
     async def put(found):
         print(found.address[0], found.address[1], flush=True)
-        done.set()
-    done = trio.Event()
     def describe(own):
         addresses = reachable_at([("0.0.0.0", port), ("::", port)], own)
         return Announcement(bytes(32), bytes([port % 256]) * 32, addresses)
-    started_s = trio.current_time()
     def missing():
-        if trio.current_time() > started_s + 15:
-            print("zeroconf has stopped asking", file=sys.stderr, flush=True)
-        members = [bytes([int(other) % 256]) * 32 for other in sys.argv[3:]]
+        print("asking", file=sys.stderr, flush=True)
+        members = [bytes([int(other) % 256]) * 32 for other in sys.argv[2:]]
         return Missing(members, is_alone=not members)
     def log(line):
         print(line, file=sys.stderr)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(Discovery(describe, put, log, missing=missing).run)
-        with trio.move_on_after(seconds):
-            await done.wait()
-            await trio.sleep(2)
-        nursery.cancel_scope.cancel()
+    with trio.fail_after(100):
+        await Discovery(describe, put, log, missing=missing).run()
 
 trio.run(main)
 """
@@ -95,27 +89,51 @@ def inside(host: str, script: str, *arguments: str) -> subprocess.Popen[str]:
     )
 
 
+@contextmanager
+def finder(host: str, port: str, *wanted_ports: str) -> Iterator[subprocess.Popen[str]]:
+    with inside(host, FINDER, port, *wanted_ports) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def expect(process: subprocess.Popen[str], address: str) -> None:
+    """Read a finder's output up to *address*."""
+    is_found = f"{address}\n" in process.stdout
+    assert is_found, process.stderr.read()
+
+
 def test_two_machines_find_each_other_without_a_multicast_route(hosts: dict[str, str]) -> None:
-    ports = (7001, 7002)
-    running = [inside(h, FINDER, str(p), "20") for h, p in zip(hosts, ports, strict=True)]
-    found = [process.communicate(timeout=40) for process in running]
-    (first, second) = hosts.values()
-    assert found[0][0].splitlines()[:1] == [f"{second} 7002"], found
-    assert found[1][0].splitlines()[:1] == [f"{first} 7001"], found
+    one, other = hosts
+    with finder(one, "7001") as first, finder(other, "7002") as second:
+        assert first.stdout.readline() == f"{hosts[other]} 7002\n"
+        assert second.stdout.readline() == f"{hosts[one]} 7001\n"
 
 
 def test_address_added_later_is_used_for_discovery(hosts: dict[str, str]) -> None:
     one, other = hosts
     ip("-n", one, "addr", "flush", "dev", "e0")
-    late = inside(one, FINDER, "7001", "30")
-    early = inside(other, FINDER, "7002", "30")
-    try:
-        early.wait(3)
-    except subprocess.TimeoutExpired:
+    with finder(one, "7001") as late, finder(other, "7002") as early:
+        assert early.stderr.readline() == "asking\n"
         ip("-n", one, "addr", "add", f"{hosts[one]}/24", "dev", "e0")
-    found = [process.communicate(timeout=60) for process in (late, early)]
-    assert found[0][0].startswith(f"{hosts[other]} 7002"), found
-    assert found[1][0].startswith(f"{hosts[one]} 7001"), found
+        assert late.stdout.readline() == f"{hosts[other]} 7002\n"
+        assert early.stdout.readline() == f"{hosts[one]} 7001\n"
+
+
+@pytest.mark.parametrize(("address", "port"), [("10.78.0.2", "7258"), ("10.78.0.9", "7002")])
+def test_a_machine_that_lost_power_is_found_at_its_new_port_or_address(
+    hosts: dict[str, str], address: str, port: str
+) -> None:
+    one, other = hosts
+    with finder(one, "7001", "7002") as watching:
+        with finder(other, "7002"):
+            expect(watching, f"{hosts[other]} 7002")
+        ip("-n", other, "-4", "addr", "flush", "dev", "e0")
+        ip("-n", other, "addr", "add", f"{address}/24", "dev", "e0")
+        # Ports that are 256 apart give the same key.
+        with finder(other, port):
+            expect(watching, f"{address} {port}")
 
 
 @pytest.mark.parametrize("wanted", [(), ("7002",)], ids=["any member", "by name"])
@@ -125,17 +143,12 @@ def test_machines_that_start_during_an_outage_meet_after_it(
     one, other = hosts
     ip("-n", BRIDGE, "link", "set", one, "nomaster")
     # The second asks only for an absent machine.
-    with (
-        inside(one, FINDER, "7001", "90", *wanted) as asking,
-        inside(other, FINDER, "7002", "90", "7003") as answering,
-    ):
+    with finder(one, "7001", *wanted) as asking, finder(other, "7002", "7003") as answering:
         for process in (asking, answering):
-            assert "stopped asking" in process.stderr.readline()
+            # The third question comes after 16 s, when zeroconf has stopped asking.
+            assert [process.stderr.readline() for _ in range(3)] == ["asking\n"] * 3
         ip("-n", BRIDGE, "link", "set", one, "master", "br0")
-        found = asking.stdout.readline()
-        asking.kill()
-        answering.kill()
-    assert found == f"{hosts[other]} 7002\n"
+        assert asking.stdout.readline() == f"{hosts[other]} 7002\n"
 
 
 def test_a_container_bridge_does_not_end_discovery_on_an_ipv6_network(
@@ -147,7 +160,7 @@ def test_a_container_bridge_does_not_end_discovery_on_an_ipv6_network(
         ip("-n", host, "addr", "add", "172.17.0.1/16", "dev", "docker0")
         # The kernel checks it for duplicates while the programs start.
         ip("-n", host, "addr", "add", f"fd78::{number}/64", "dev", "e0")
-    running = [inside(host, FINDER, f"700{number}", "30") for number, host in enumerate(hosts, 1)]
-    found = [process.communicate(timeout=60) for process in running]
-    assert "fd78::2 7002" in found[0][0], found
-    assert "fd78::1 7001" in found[1][0], found
+    one, other = hosts
+    with finder(one, "7001") as first, finder(other, "7002") as second:
+        expect(first, "fd78::2 7002")
+        expect(second, "fd78::1 7001")
