@@ -222,9 +222,12 @@ class BootstrapSender:
         return effects
 
     def _has_room(self, transfer: _Transfer, now: Now) -> bool:
-        running = (it for it in self.transfers.values() if it.has_begun and it.is_live(now))
         is_backfill = _is_backfill(transfer.request)
-        return sum(_is_backfill(it.request) == is_backfill for it in running) < TRANSFERS_MAX
+        queue = [it for it in self.transfers.values() if _is_backfill(it.request) == is_backfill]
+        place = queue.index(transfer)
+        # An earlier member keeps its turn while its next request is on the way.
+        ahead = [*queue[:place], *(it for it in queue[place:] if it.has_begun)]
+        return sum(it.is_live(now) for it in ahead) < TRANSFERS_MAX
 
     def _answer(self, link: int, transfer: _Transfer, now: Now) -> list[Effect]:
         """Answer every request of a transfer, if it has begun."""

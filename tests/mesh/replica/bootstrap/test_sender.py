@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import random
-from collections import Counter, defaultdict
+from collections import defaultdict
 
 import pytest
+from attrs import define
 
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
@@ -65,11 +66,15 @@ class Source:
         assert self.machine.deadline is None or self.machine.deadline > self.now.mono_ms
 
 
-@pytest.fixture
-def busy(monkeypatch: pytest.MonkeyPatch) -> Source:
-    """A source at its limit, at which 10 and 11 wait."""
+@pytest.fixture(autouse=True)
+def _small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sender, "BOOTSTRAP_ENTRIES_MIN", 1)
     monkeypatch.setattr(sender, "PART_BYTES", 1)
+
+
+@pytest.fixture
+def busy() -> Source:
+    """A source at its limit, at which 10 and 11 wait."""
     source = Source()
     source.connect(*range(TRANSFERS_MAX), 10, 11)
     return source
@@ -112,23 +117,75 @@ def test_a_source_that_can_no_longer_serve_ends_the_wait(busy: Source) -> None:
     assert busy.sent[10] == [END]
 
 
+@define
+class Newcomer:
+    request: RangeRequest
+    #: The parts that it has received, and those that it has answered with a request.
+    heard: int = 0
+    answered: int = 0
+    heard_ms: int = 0
+    frozen_until_ms: int = 0
+    has_frozen: bool = False
+
+    def is_due(self, now_ms: int, *, has_data: bool) -> bool:
+        """Whether it requests the next part. Storing one takes a second."""
+        is_storing = has_data and now_ms < self.heard_ms + 1_000
+        return self.answered < self.heard and now_ms >= self.frozen_until_ms and not is_storing
+
+
+def check_queue(source: Source, queue: dict[int, Newcomer]) -> None:
+    """Check the members of one queue, given in the order of their arrival, by what they got."""
+    running = [link for link in queue if FIRST in source.sent[link]]
+    steady = [link for link in running if not queue[link].has_frozen]
+    assert len(steady) <= TRANSFERS_MAX, "limit"
+    for link, member in queue.items():
+        if link in running or member.has_frozen:
+            continue
+        assert source.now.mono_ms - member.heard_ms <= 2 * KEEPALIVE_MS, "silence"
+        assert source.now.mono_ms - source.pinned_ms[link] <= 2 * KEEPALIVE_MS, "pin"
+        assert all(other < link for other in running), "order"
+
+
+def run_queues(seed: int) -> None:
+    """Let members come, freeze and leave at random, until all that stay have the whole stream."""
+    chance, source, members = random.Random(seed), Source(), dict[int, Newcomer]()
+    arrivals = list(range(30))
+    while arrivals or members:
+        now_ms = source.now.mono_ms
+        assert now_ms < 600_000, "progress"
+        if arrivals:
+            link, request = arrivals.pop(0), chance.choice((STATE, LOG))
+            members[link] = Newcomer(request, heard_ms=now_ms)
+            source.connect(link, request=request)
+        source.wait(chance.randrange(400))
+        for link, member in list(members.items()):
+            if member.heard < len(source.sent[link]):
+                member.heard, member.heard_ms = len(source.sent[link]), now_ms
+            if END in source.sent[link]:
+                assert b"".join(part.data for part in source.sent[link]) == b"abc"
+                del members[link]
+            elif chance.random() < 0.002:
+                source.machine.closed(link)
+                del members[link]
+            elif chance.random() < 0.005:
+                member.frozen_until_ms, member.has_frozen = now_ms + 2 * STALLED_MS, True
+            elif member.is_due(now_ms, has_data=FIRST in source.sent[link]):
+                member.answered += 1
+                source.ask(link, member.request)
+        for request in (STATE, LOG):
+            links = (link for link in members if END not in source.sent[link])
+            check_queue(source, {it: members[it] for it in links if members[it].request == request})
+
+
 @pytest.mark.parametrize("seed", range(10))
-def test_every_member_that_stays_gets_the_whole_stream(busy: Source, seed: int) -> None:
-    chance, answered = random.Random(seed), Counter[int]()
-    busy.connect(*range(12, 30))
-    links = list(busy.machine.peers)
-    while links:
-        link = chance.choice(links)
-        if END in busy.sent[link]:
-            assert b"".join(part.data for part in busy.sent[link]) == b"abc"
-            links.remove(link)
-        elif chance.random() < 0.02:
-            busy.machine.closed(link)
-            links.remove(link)
-        elif answered[link] < len(busy.sent[link]):
-            answered[link] += 1
-            busy.ask(link)
-        busy.wait(chance.randrange(50))
-        running = [it for it in links if FIRST in busy.sent[it] and END not in busy.sent[it]]
-        assert len(running) <= TRANSFERS_MAX
-        assert busy.now.mono_ms < 60_000
+def test_every_member_that_stays_gets_the_whole_stream_in_its_turn(seed: int) -> None:
+    run_queues(seed)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "rule"), [("TRANSFERS_MAX", 5, "limit"), ("KEEPALIVE_MS", 60_000, "silence")]
+)
+def test_the_checks_find_a_broken_queue(monkeypatch, name: str, value: int, rule: str) -> None:
+    monkeypatch.setattr(sender, name, value)
+    with pytest.raises(AssertionError, match=rule):
+        run_queues(0)
