@@ -69,12 +69,17 @@ class _InputFlag(TypedDict, total=False):
     has_input: bool
 
 
-class WorkView(WorknodeSummary, _InputFlag):
-    """A task with its claim, its accepted result, and results from agents that also finished it."""
+class Results(TypedDict):
+    """A task's accepted result, and the results of agents that also finished it."""
 
-    claim: ClaimView | None
     result: ResultView | None
     alternates: list[ResultView]
+
+
+class WorkView(WorknodeSummary, _InputFlag, Results):
+    """A task with its claim and its results."""
+
+    claim: ClaimView | None
 
 
 class TaskRef(TypedDict):
@@ -206,6 +211,17 @@ def claim_outcome(state: TaskState, claim: Step) -> str | None:
 
 def work_view(context: Context, task_id: WorknodeId) -> WorkView:
     """Describe a task for output, with its current claim (or the caller's last) and its results."""
+    flag: _InputFlag = {"has_input": True} if has_input(context.node.replica, task_id) else {}
+    return {
+        **context.response(task_id),
+        **flag,
+        "claim": claim_view(context, task_id, Caller.of(context)),
+        **results_of(context, task_id),
+    }
+
+
+def results_of(context: Context, task_id: WorknodeId) -> Results:
+    """Describe a task's results. Redacted secrets are not hidden yet."""
     replica = context.node.replica
     state = replica.store.task_state(task_id)
     record = replica.store.worknodes.get(task_id)
@@ -223,11 +239,7 @@ def work_view(context: Context, task_id: WorknodeId) -> WorkView:
             "document": None if document is None else id_text(document),
         }
 
-    flag: _InputFlag = {"has_input": True} if has_input(replica, task_id) else {}
     return {
-        **context.response(task_id),
-        **flag,
-        "claim": claim_view(context, task_id, Caller.of(context)),
         "result": result_view(state.result) if state.result is not None else None,
         "alternates": [result_view(result) for result in alternates],
     }
@@ -240,6 +252,14 @@ def stored_result(replica: Replica, task_id: WorknodeId, result: Step) -> Value:
     if delivery and (history := history_of(replica.store, task_id)).has_race:
         return history.result_of(delivery)
     return result.value[1] if isinstance(result.value, tuple) else None
+
+
+def short_result(replica: Replica, task_id: WorknodeId) -> str | None:
+    """Return a task's accepted result if it is one line. Unlike a longer one, that is no item."""
+    record = replica.store.worknodes.get(task_id)
+    result = replica.store.task_state(task_id).result if record and record.steps else None
+    value = None if result is None else stored_result(replica, task_id, result)
+    return value if isinstance(value, str) else None
 
 
 def task_ref(task: WorknodeSummary) -> TaskRef:

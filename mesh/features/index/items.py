@@ -17,7 +17,7 @@ from crdt.cells import LOG, REGISTER, SET, DotCell, RegisterCell
 from crdt.classes import define, field
 from crdt.hlc import milliseconds
 from mesh.core import sessions
-from mesh.features.agents.claim_views import claim_for_result, current_delivery
+from mesh.features.agents.claim_views import claim_for_result, current_delivery, short_result
 from mesh.features.agents.registry import agent_of, session_name
 from mesh.features.agents.usage import Run, Used, is_counted, runs_of, took_s
 from mesh.operations.token_scope import parent_before_trash
@@ -193,6 +193,8 @@ class ItemReader:
         kind = self._views.kinds.get(name)
         status, title = status_of(reader, kind), title_of(self._replica, node, reader)
         others = [self._hide(text) for text in searchable_texts(reader)]
+        if result := short_result(self._replica, node):
+            others.append(self._hide(result))
         text, accented = storable(unaccented("\n".join((title, *others)))), searchable(title)
         item = Item(
             parent=parent,

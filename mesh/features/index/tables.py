@@ -21,7 +21,7 @@ _ACTORS_CACHED: Final = 16_384
 # A change of this text makes every node rebuild its index. If only the meaning of a column
 # changes, increment the number in the comment.
 _TABLES: Final = f"""
-    CREATE TABLE item (  -- format 4
+    CREATE TABLE item (  -- format 5
         key INTEGER PRIMARY KEY,
         id BLOB NOT NULL UNIQUE,
         parent BLOB,

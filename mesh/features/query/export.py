@@ -12,18 +12,21 @@ import json
 import re
 from collections.abc import Callable, Iterator
 from itertools import chain, islice
-from typing import Final, TypedDict
+from typing import Final, TypedDict, cast
 
 import trio
 
+from capability.ids import WorknodeId
 from mesh.core.errors import UsageError
+from mesh.features.agents.claim_views import ResultView, results_of
 from mesh.features.index.subtrees import descendants
 from mesh.operations.args import ExportArgs
 from mesh.operations.context import Context
 from mesh.operations.specs.tree import WORKNODES_MAX
 from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.redaction import redacted
 from mesh.worknode.text import Json
-from mesh.worknode.view import WorknodeView
+from mesh.worknode.view import Views, WorknodeView
 
 #: Items per chunk; other tasks run between chunks.
 _CHUNK_ITEMS: Final = 50
@@ -63,6 +66,21 @@ class Export(TypedDict):
     text: str | None
 
 
+class ExportedView(WorknodeView, total=False):
+    """An item with its fields, and a task also with its results."""
+
+    result: ResultView | None
+    alternates: list[ResultView]
+
+
+def exported_view(context: Context, views: Views, item: WorknodeId) -> ExportedView:
+    view = cast("ExportedView", views.view(item))
+    if view["kind"] not in CLAIMABLE:
+        return view
+    # Once it is escaped or in a file, a secret can no longer be found.
+    return {**view, **redacted(context.node.replica, results_of(context, item))}
+
+
 async def export(context: Context, args: ExportArgs) -> Export:
     """Export a subtree as JSON Lines, CSV or Markdown; streamed if the caller supports it."""
     top = context.subtree(args["node"])
@@ -79,7 +97,7 @@ async def export(context: Context, args: ExportArgs) -> Export:
         views = context.views()
         chunk = islice(items, _CHUNK_ITEMS)
         text = "" if begin else head
-        text += write((depth, views.view(worknode_id)) for depth, worknode_id in chunk)
+        text += write((depth, exported_view(context, views, item)) for depth, item in chunk)
         if context.has_listener:
             await context.emit({"text": text})
         else:

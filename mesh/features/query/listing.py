@@ -463,7 +463,7 @@ async def each_view(
     change. Each JSON form reflects the state at the time it is built.
     """
     views = context.views()
-    checkpoint_interval = _CHECKPOINT_VIEWS if make in {Views.view, LazyView} else _CHECKPOINT_LINES
+    checkpoint_interval = _CHECKPOINT_LINES if make is short_line else _CHECKPOINT_VIEWS
     for number, (depth, worknode_id) in enumerate(worknodes, 1):
         if context.can_see(worknode_id) and (item_filter is None or item_filter(worknode_id)):
             yield depth, make(views, worknode_id)

@@ -14,6 +14,7 @@ import sys
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final, TypedDict
@@ -24,11 +25,12 @@ from crdt.classes import field, frozen
 from mesh.core.errors import Conflict, StorageError, Unavailable, UsageError
 from mesh.features.index.subtrees import descendants
 from mesh.features.query import sql_process
+from mesh.features.query.export import ExportedView, exported_view
 from mesh.features.query.listing import each_view
 from mesh.operations.args import SqlArgs
 from mesh.operations.context import Context
 from mesh.worknode.text import Json
-from mesh.worknode.view import Views, WorknodeView
+from mesh.worknode.view import WorknodeView
 
 #: Limits of one query: its result, its running time, and the memory that SQLite may allocate.
 ROWS_MAX: Final = 10_000
@@ -46,6 +48,7 @@ CREATE TABLE worknodes (id TEXT PRIMARY KEY, short TEXT, kind TEXT, title TEXT, 
   estimate_s INTEGER, created_at TEXT, created_by TEXT, updated_at TEXT, updated_by TEXT);
 CREATE TABLE fields (node TEXT, name TEXT, value);
 CREATE TABLE comments (node TEXT, at TEXT, author TEXT, text TEXT);
+CREATE TABLE results (node TEXT, at TEXT, author TEXT, text TEXT, document TEXT);
 """
 _INDEXES: Final = """
 CREATE INDEX fields_of ON fields (node, name);
@@ -133,8 +136,8 @@ async def _copy(context: Context, path: Path) -> int:
         database.executescript(
             f"PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; {_TABLES} BEGIN"
         )
-        batch: list[tuple[int, WorknodeView]] = []
-        async for row in each_view(context, worknodes, make=Views.view):
+        batch: list[tuple[int, ExportedView]] = []
+        async for row in each_view(context, worknodes, make=partial(exported_view, context)):
             batch.append(row)
             if len(batch) >= _INSERT_BATCH:
                 await trio.to_thread.run_sync(_insert, database, batch)
@@ -145,7 +148,7 @@ async def _copy(context: Context, path: Path) -> int:
     return len(below) + 1
 
 
-def _insert(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]]) -> None:
+def _insert(database: sqlite3.Connection, views: list[tuple[int, ExportedView]]) -> None:
     database.executemany(
         f"INSERT INTO worknodes VALUES ({', '.join('?' * 16)})",  # noqa: S608 - question marks
         [_row(depth, view) for depth, view in views],
@@ -158,6 +161,12 @@ def _insert(database: sqlite3.Connection, views: list[tuple[int, WorknodeView]])
         for comment in view["fields"].get("comments") or ()
     ]
     database.executemany("INSERT INTO comments VALUES (?, ?, ?, ?)", comments)
+    results = [
+        (view["id"], result["at"], result["by"], result["text"], result["document"])
+        for _, view in views
+        if (result := view.get("result"))
+    ]
+    database.executemany("INSERT INTO results VALUES (?, ?, ?, ?, ?)", results)
 
 
 def _row(depth: int, view: WorknodeView) -> tuple[Cell, ...]:

@@ -54,8 +54,9 @@ _SQL: Final = Operation(
     effect="read",
     has_custom_command=True,
     help="Run a read-only SQL query.",
-    text="The query runs on a temporary copy with the tables worknodes, tasks, fields, comments "
-    "and links. Example: `mesh sql 'SELECT status, count(*) FROM tasks GROUP BY status'`.",
+    text="The query runs on a temporary copy with the tables worknodes, tasks, fields, comments, "
+    "results and links. "
+    "Example: `mesh sql 'SELECT status, count(*) FROM tasks GROUP BY status'`.",
     answer="`columns, rows`, with --save `file, worknodes`",
     errors=((2, "SQLite rejected the query"), (4, "the file exists"), (7, "the query timed out")),
 )

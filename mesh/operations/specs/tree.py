@@ -310,7 +310,7 @@ _SEARCH: Final = Operation(
     ),
     effect="read",
     help="Search items for a text, best match first.",
-    text="Fields and comments are searched, ignoring case, but not one-line results. "
+    text="Fields, comments and results are searched, ignoring case. "
     "Example: `mesh search login timeout`.",
     answer="a list of items",
     errors=_LIST.errors,

@@ -26,6 +26,8 @@ _REQUIRED_KEYS: Final = frozenset({"id", "short", "kind", "title", "parent", "fi
 _LOCAL_KINDS: Final = frozenset({"agent", "alert", "message", "process", "trigger"})
 #: A claim in the original mesh is not a claim here.
 _CLAIMED: Final = frozenset({"claimed", "in_progress"})
+#: As in the title of a long result.
+_RESULT_TITLE_CHARS_MAX: Final = 80
 #: Link types by field.
 _DEPENDENCIES: Final = {"depends_on": "blocks", "blocks": "blocker-of", "waived": "waived"}
 _OTHER_LINKS: Final = {
@@ -76,6 +78,8 @@ def read_views(views: list[_View]) -> ParsedList:
         with _reading_line(view["line"]):
             if view["id"] in imported:
                 parsed.add(_item(view, view["parent"] if view["parent"] in imported else ""))
+                if text := (view.get("result") or {}).get("text"):
+                    parsed.add(_result_document(view, text))
             elif reasons[view["id"]]:
                 parsed.skip(view["line"], reasons[view["id"]], view["title"])
     return parsed
@@ -124,6 +128,14 @@ def _item(view: _View, parent: str) -> Item:
     if view["created"]["at"]:
         item.fields.setdefault("created_at", _milliseconds(view["created"]["at"]))
     item.links += _links(fields, _DEPENDENCIES)
+    return item
+
+
+def _result_document(task: _View, text: str) -> Item:
+    """Keep a one-line result like a longer one, since the claim that it ended is not imported."""
+    title = text.strip()[:_RESULT_TITLE_CHARS_MAX]
+    item = Item(f"{task['id']}/result", title, "result", task["id"], fields={"body": text})
+    item.line = task["line"]
     return item
 
 
