@@ -12,6 +12,7 @@ from mesh.core.waits import Wait, began_before, new_wait
 from mesh.features.agents.claim_views import (
     current_delivery,
     describe_obstacle,
+    is_check_due,
     standing_failure,
 )
 from mesh.features.agents.questions import questions_of
@@ -329,11 +330,23 @@ class Waits:
             is_stalled = is_idle and node.now().wall_ms - since_ms > LASTING_MS
             why = f"{'no' if is_idle else 'a'} validator is running its gates"
             code = "agent_review" if review_gates(context, task) else "validation"
+            if is_idle and (unfunded := self._unfunded_check(task, code, iso(since_ms))):
+                return unfunded
             return self._own(code, task, why, needs_person=is_stalled, since=iso(since_ms))
         if delivery.hold is not None and delivery.hold.missing:
             return self._own(HELD, task, delivery.hold.reason, since=iso(since_ms))
         why = f"delivered by {delivery.document.get('by')}, and not yet approved"
         return self._own("review", task, why, since=iso(since_ms))
+
+    def _unfunded_check(self, task: WorknodeId, code: str, since: str) -> Found | None:
+        """Explain a delivery whose check a budget stops. That check's wait asks for a person."""
+        for check in self._replica.store.tree.family(task):
+            found = self.of(check) if is_check_due(self._replica, check, task) else None
+            if found is not None and found.wait["code"] in {"budget", "whole_budget"}:
+                short, wait = short_id(self._replica, check), found.wait
+                why = f"its review, task {short}, cannot run: {wait['message']}"
+                return Found(new_wait(code, why, wait["hint"], needs_person=False, since=since))
+        return None
 
     def _own(
         self,

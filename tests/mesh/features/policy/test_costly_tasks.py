@@ -170,5 +170,6 @@ async def test_a_review_stops_at_the_limit_per_task_and_needs_a_person(mesh, aut
         causes = (await it.a.do("report"))["causes"]
         assert any(cause["needs_person"] for cause in causes), causes
         (cause,) = (cause for cause in causes if cause["needs_person"])
+        assert (await it.a.do("show", node=job.run["node"]))["wait"]["hint"] == cause["hint"]
         await it.a.do("resume", node=cause["tasks"][0]["id"])
         assert await reviewer.claim()
