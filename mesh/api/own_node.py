@@ -28,7 +28,7 @@ from mesh.core.limits import BEAT_MS
 from mesh.features.cluster.handover import hand_over
 from mesh.node.bootstrap import Bootstrap
 from mesh.node.clock import wall_ms
-from mesh.node.first_sync import CONTACT_S_MAX, catch_up
+from mesh.node.first_sync import CONTACT_S_MAX, catch_up, receive_log
 from mesh.node.node import LISTEN, open_node
 from mesh.node.setup import OtherTicket, init_mesh, mesh_in, prepare_join
 from mesh.node.ticket_exchange import ticket_for
@@ -169,7 +169,7 @@ def join(
         mdns: As for `open_node`.
         beat_s: As for `open_node`.
         timeout_s: The longest wait for admission, for the sync, and for the hand-over. The
-            download of a large mesh's state goes on for as long as the member keeps answering.
+            download of a large mesh's state may take ten minutes while the member keeps answering.
 
     Raises:
         UsageError: The ticket is mistyped, or an argument is invalid.
@@ -250,8 +250,9 @@ async def _running(plan: _Plan) -> AsyncIterator[Node]:
         yield node
         deadline_s = trio.current_time() + plan.timeout_s
         await _hand_over(node, plan.timeout_s)
-        with trio.move_on_at(deadline_s):
-            await _complete_log(node)
+        if not is_ephemeral(node.replica, node.node_key):
+            # A short program would otherwise never have the log.
+            await receive_log(node, deadline_s)
 
 
 @asynccontextmanager
@@ -340,14 +341,6 @@ async def _first_copy(node: Node, timeout_s: float, *, is_new: bool) -> None:
                 f"no member has sent the mesh's data within {timeout_s:g} s{''.join(tried)}",
                 hint="start a member, name one in `peers`, or raise `timeout_s`; then join again",
             )
-        await trio.sleep(_POLL_S)
-
-
-async def _complete_log(node: Node) -> None:
-    """Let a new permanent member receive the log, which a short program would never have."""
-    if is_ephemeral(node.replica, node.node_key):
-        return
-    while node.replica.entry_store.is_behind and node.hellos():  # noqa: ASYNC110 - no event
         await trio.sleep(_POLL_S)
 
 

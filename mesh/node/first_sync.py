@@ -1,12 +1,13 @@
 """
-The wait that keeps a node from handing out tasks that ended while it was away.
+Waits for what a node has missed: the entries written while it was away, or a new member's log.
 
-It lasts while a peer is sending what this node has missed (`mesh.gossip.catch_up`). After a start,
-it also gives the first peer a moment to connect.
+A node hands out no tasks while a peer is sending the former (`mesh.gossip.catch_up`), since they
+may have ended. After a start, it also gives the first peer a moment to connect.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import trio
@@ -62,11 +63,26 @@ def _awaits_contact(node: Node) -> bool:
 
 async def catch_up(node: Node, timeout_s: float) -> bool:
     """Wait up to *timeout_s* while the node `is_catching_up`, and return whether that has ended."""
-    contact, began_s, pause_s = node.services.get(_FirstContact), trio.current_time(), _POLL_S_MIN
+    contact, began_s = node.services.get(_FirstContact), trio.current_time()
     if contact.began_s is None:
         contact.began_s = began_s
-    while is_catching_up(node):
-        if trio.current_time() >= began_s + timeout_s:
+    return await _wait_while(is_catching_up, node, began_s + timeout_s)
+
+
+async def receive_log(node: Node, deadline_s: float) -> bool:
+    """Wait while a new member is downloading the log, and return whether that has arrived."""
+    await _wait_while(_is_receiving_log, node, deadline_s)
+    return not node.replica.entry_store.is_behind
+
+
+def _is_receiving_log(node: Node) -> bool:
+    return node.replica.entry_store.is_behind and bool(node.hellos())
+
+
+async def _wait_while(condition: Callable[[Node], bool], node: Node, deadline_s: float) -> bool:
+    pause_s = _POLL_S_MIN
+    while condition(node):
+        if trio.current_time() >= deadline_s:
             return False
         await trio.sleep(pause_s)
         pause_s = min(2 * pause_s, _POLL_S_MAX)

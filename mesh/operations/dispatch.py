@@ -5,13 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
-from typing import Any, Final
+from typing import Any
 
-import trio
 from attrs import evolve
 
 from capability.errors import CapabilityError
-from mesh.core.errors import DamagedRecord, MeshError, NotHereYet
+from mesh.core.errors import DamagedRecord, MeshError
 from mesh.operations import provisional
 from mesh.operations.access_log import log_access
 from mesh.operations.arguments import check
@@ -24,8 +23,6 @@ from mesh.storage.index_file import IndexReset
 from mesh.worknode.redaction import redacted
 
 __all__ = ["OPERATIONS", "handler_of", "perform"]
-
-_LOG_POLL_S: Final = 0.1
 
 
 def handler_of(operation: Operation) -> Handler:
@@ -83,17 +80,11 @@ async def perform(context: Context, operation: Operation, args: object) -> Any:
 
 
 async def _handle(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
-    if operation.effect != "read":
+    if not operation.is_repeatable(arguments):
         return await handler_of(operation)(context, arguments)
     read = partial(_read, context, operation, arguments)
     if operation.is_long_poll or context.outer_operation:
         return await read()
-    try:
-        return await provisional.exactly(context, read)
-    except NotHereYet:
-        # Only a claim among the reads writes, and it must not be made twice.
-        if arguments.get("claim") or not await _receives_log(context):
-            raise
     return await provisional.exactly(context, read)
 
 
@@ -102,16 +93,6 @@ async def _read(context: Context, operation: Operation, arguments: dict[str, Any
     with suppress(IndexReset):
         return await handler_of(operation)(context, arguments)
     return await handler_of(operation)(context, arguments)
-
-
-async def _receives_log(context: Context) -> bool:
-    """Wait while a new member is downloading the log, and return whether that has arrived."""
-    node = context.node
-    with trio.move_on_after(provisional.WAIT_S_MAX):
-        while node.replica.entry_store.is_behind and node.hellos():  # noqa: ASYNC110 - no event
-            await trio.sleep(_LOG_POLL_S)
-    await node.settled()
-    return not node.replica.entry_store.is_behind
 
 
 async def _perform_one(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:

@@ -15,7 +15,8 @@ from typing import Final, TypeVar
 
 import trio
 
-from mesh.node.first_sync import CatchingUp
+from mesh.core.errors import NotHereYet
+from mesh.node.first_sync import CatchingUp, receive_log
 from mesh.operations.context import Context
 
 Result = TypeVar("Result")
@@ -51,19 +52,25 @@ async def finish(missing: Missing) -> None:
 
 async def exactly(context: Context, compute: Callable[[], Result | Awaitable[Result]]) -> Result:
     """
-    Repeat *compute* until none of its readings is provisional.
+    Repeat *compute* until none of its readings is provisional, for up to `WAIT_S_MAX` in all.
 
     Raises:
         CatchingUp: The missing work takes too long. It continues in the background.
+        NotHereYet: *compute* reads the log, and a new member does not receive that in time.
     """
     deadline_s, warnings = trio.current_time() + WAIT_S_MAX, len(context.warnings)
     while True:
+        may_lack_log = context.node.replica.entry_store.is_behind
         with readings() as missing:
-            result = compute()
-            if isinstance(result, Awaitable):
-                result = await result
-        if not missing:
-            return result
+            try:
+                result = compute()
+                if isinstance(result, Awaitable):
+                    result = await result
+                if not missing:
+                    return result
+            except NotHereYet:
+                if not may_lack_log or not await receive_log(context.node, deadline_s):
+                    raise
         del context.warnings[warnings:]
         with trio.CancelScope() as scope:
             if context.is_running:

@@ -7,7 +7,7 @@ else from the node: a handler is named by a string and imported on first use.
 """
 
 # Annotations are not postponed here: NamedTuple would compile each string at every command start.
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
 from mesh.core.limits import TEXT_BYTES_MAX
@@ -148,6 +148,10 @@ class Operation(NamedTuple):
     def words(self) -> list[str]:
         """The words of the operation's CLI command, such as `kind` and `add` for `kind_add`."""
         return self.name.split("_")
+
+    def is_repeatable(self, arguments: Mapping[str, object]) -> bool:
+        """Whether a call changes nothing. `ready --claim` is the only read that also writes."""
+        return self.effect == "read" and not arguments.get("claim")
 
 
 class Family(NamedTuple):

@@ -140,7 +140,7 @@ class SocketSession(ConnectedSession):
     async def perform(self, operation: str, arguments: dict[str, Any]) -> Any:
         spec = OPERATIONS.get(operation)
         # A read changes nothing, so it is safe to retry.
-        is_read = spec is not None and spec.effect == "read" and not arguments.get("claim")
+        is_read = spec is not None and spec.is_repeatable(arguments)
         retry = RetryTimer()
         while True:
             try:

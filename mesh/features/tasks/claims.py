@@ -118,18 +118,13 @@ async def ready(
     if args["claim"]:
         options = ClaimOptions(offline=args["offline"], branch=args["branch"])
         try:
-            with provisional.readings() as missing:
-                task = await claim_best(context, task_filter, options, will_retry=args["waits"])
-        except CatchingUp:
+            return await claim_best(context, task_filter, options, will_retry=args["waits"])
+        except CatchingUp as error:
             if not args["waits"]:
                 raise
             # A polling loop would end at an error. It asks `backlog` whether work remains.
-            context.warn(REASON)
+            context.warn(REASON if is_catching_up(context.node) else error.message)
             return None
-        # A provisional reading repeats this call, which must not claim a second task.
-        if task is None:
-            provisional.note(missing)
-        return task
     if missing_entries(context.node):
         context.warn(REASON)
     if args["brief"] and not args["explain"]:
@@ -154,6 +149,7 @@ async def claim_best(
     *will_retry* means that the caller polls again if it gets nothing. With *is_stealing*, only
     tasks meant for other regions are considered. With *on_head_start*, the call does not sleep
     while the tasks are left to other nodes: it reports the seconds that remain, and returns None.
+    Without *may_wait*, the caller handles provisional readings.
 
     Raises:
         CatchingUp: The node lacks what it has missed, even after a wait if *may_wait*.
@@ -174,7 +170,7 @@ async def claim_best(
     for _ in range(_ATTEMPTS_MAX):
         await node.settled()
         await require_caught_up(node, may_wait=may_wait)
-        task, pause = select() if will_retry else await provisional.exactly(context, select)
+        task, pause = await provisional.exactly(context, select) if may_wait else select()
         if task is None:
             now_ms = node.now().mono_ms
             node.waiting.found_none(session, now_ms)

@@ -118,7 +118,7 @@ class FileSession(ConnectedSession):
         return await to_thread.run_sync(self._perform, operation, args)
 
     def _perform(self, operation: str, args: dict[str, Any]) -> Any:
-        is_read = OPERATIONS[operation].effect == "read" and not args.get("claim")
+        is_read = OPERATIONS[operation].is_repeatable(args)
         self._release_dead_claims(args)
         with self._file.reading() if is_read else self._file.writing() as database:
             return HANDLERS[operation](Transaction.of(database, args, self._path.stem), args)
