@@ -233,9 +233,11 @@ class Index:
         """Do in time slices what `covers` has left. It can be cancelled and resumed."""
         # Each waiting agent would otherwise take a slice of its own before any other call.
         async with self._cover_lock:
-            if self.is_cover_pending:
+            while self.is_cover_pending:
+                wanted = self.generation, self._covered_ms
                 await _refresh(self.node, history=False)
-                self.is_cover_pending = False
+                # Meanwhile, another budget may have asked for a longer period.
+                self.is_cover_pending = wanted != (self.generation, self._covered_ms)
 
     def _promote_history(self, since_ms: int) -> Iterator[int]:
         """Move the history that may have changed after *since_ms* among the changes."""

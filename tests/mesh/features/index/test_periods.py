@@ -102,6 +102,7 @@ async def test_a_long_wait_fails_reads_of_the_budget_and_no_result(redacted, mon
         for operation in ("budget_show", "ready", "backlog"):
             with pytest.raises(Unavailable):
                 await anna.do(operation)
+        assert await anna.do("ready", claim=True, waits=True) is None
         done = await anna.do("done", node="/Jobs/next", claim_next=True)
         assert done["status"] == "completed" and done["next_waits"]
 
@@ -115,3 +116,17 @@ async def test_an_embedded_node_indexes_history_only_for_a_query(redacted, monke
             await until(lambda task=task: is_indexed(anna, task))
         assert not is_indexed(anna, old)
         assert old in [task["id"] for task in await anna.do("search", text="job")]
+
+
+async def test_a_period_that_grows_while_it_is_indexed_is_covered_too(redacted, monkeypatch):
+    async with redacted(runs=9) as (anna, old, _):
+        index, drain = service.index_of(anna.node), service.Index._drain
+
+        async def drain_and_ask_for_more(*arguments):
+            await drain(*arguments)
+            assert not index.covers(0)
+
+        assert not index.covers(clock.wall_ms() - 86_400_000)
+        monkeypatch.setattr(service.Index, "_drain", drain_and_ask_for_more)
+        await index.complete_cover()
+        assert is_indexed(anna, old)
