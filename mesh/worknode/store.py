@@ -20,7 +20,7 @@ from typing import Final, Protocol, TypeAlias
 from capability.columns import Registers
 from capability.ids import TRASH, NodeKey, WorknodeId
 from capability.ops import NS_WORK, OP_REGISTER
-from capability.pruning import PrunedKeys
+from capability.pruning import Manifest, PrunedKeys
 from crdt.cells import (
     DOT_INDEX_BITS,
     REGISTER,
@@ -113,6 +113,8 @@ class Store:
     maybe_unapproved: set[WorknodeId] = field(factory=set, repr=False, eq=False)
     #: How often origins were forgotten; indexes that follow their order then start again.
     forgotten: int = 0
+    #: That of the latest pruning, and its keys.
+    manifest: Manifest | None = field(default=None, repr=False, eq=False)
     pruned_keys: PrunedKeys = field(factory=PrunedKeys, repr=False, eq=False)
     finder: Finder | None = field(default=None, repr=False, eq=False)
     _followers: list[set[WorknodeId]] = field(factory=list, repr=False, eq=False)

@@ -6,14 +6,16 @@ from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, partial
+from heapq import merge
 from typing import Final, NamedTuple
 
 from capability.ids import WorknodeId
 from crdt.codec import INT_MAX
 from mesh.features.agents.usage import MICROS_PER_USD
 from mesh.features.index.service import index_of
+from mesh.features.policy.pruned_spending import Amounts, Charge, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
-from mesh.features.policy.spending import UNITS, Spending
+from mesh.features.policy.spending import Spending
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
 from mesh.storage.index_file import IndexReset
@@ -84,11 +86,15 @@ def room_at_ms(node: Node, spending: Spending) -> int | None:
     period_ms, used = 1_000 * budget.period_s, spending.used.by_unit(is_hard=True)
     # A run dates from its last report, which these have yet to make.
     running = {it.task for it in unlogged(node)}
+    indexed = (
+        Charge(it.at_ms, Amounts(1, it.tokens, it.cost_micros))
+        for it in _charges(node, spending.subtree, now_ms - period_ms, INT_MAX)
+        if it.task not in running
+    )
+    pruned = PrunedSpending.of(node).charges(spending.subtree, now_ms - period_ms)
     with suppress(IndexReset):
-        for charge in _charges(node, spending.subtree, now_ms - period_ms, INT_MAX):
-            if charge.task in running:
-                continue
-            for unit, amount in zip(UNITS, (1, charge.tokens, charge.cost_micros), strict=True):
+        for charge in merge(indexed, pruned):
+            for unit, amount in charge.amounts.by_unit(is_hard=True).items():
                 used[unit] -= amount
             if all(used[unit] < limit for unit, limit in budget.limits.items()):
                 return charge.at_ms + period_ms

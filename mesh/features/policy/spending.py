@@ -4,8 +4,8 @@ Budgets and what has been spent against them.
 A budget limits the runs, tokens or money of a subtree within a rolling period. Spending is derived
 from the claims and usage reports in the replica, so every node computes it for itself. It is added
 up from the index when a budget is first needed or a subtree moves, and then follows the index's
-changes. Archived tasks still count. While the index lacks much of the period, the last known
-spending stands in for it (`mesh.operations.provisional`).
+changes. Archived and pruned tasks still count. While the index lacks much of the period, the last
+known spending stands in for it (`mesh.operations.provisional`).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from attrs import evolve
 
@@ -26,6 +26,7 @@ from mesh.features.index.tables import Previous, Spent, spent_by
 from mesh.features.policy import budget_registers
 from mesh.features.policy.budget_registers import PERIOD, is_marked_hard, settings_of
 from mesh.features.policy.budget_shares import BudgetShares, Share
+from mesh.features.policy.pruned_spending import Amounts, PrunedSpending
 from mesh.features.policy.running_totals import unlogged
 from mesh.node.node import Node
 from mesh.operations.token_scope import is_within
@@ -62,22 +63,6 @@ class Budget:
     def limits(self) -> dict[str, int]:
         """The limits that are set, by unit."""
         return {unit: limit for unit in UNITS if (limit := getattr(self, unit)) is not None}
-
-
-class Amounts(NamedTuple):
-    """Totals of agent runs, LLM tokens and cost; the cost of `unpriced_runs` is unknown."""
-
-    runs: int = 0
-    tokens: int = 0
-    cost_micros: int = 0
-    unpriced_runs: int = 0
-    #: What estimates and running totals add to the cost, and the unpriced runs that have one.
-    estimated_micros: int = 0
-    estimated_runs: int = 0
-
-    def by_unit(self, *, is_hard: bool) -> dict[str, int]:
-        cost_micros = self.cost_micros + (self.estimated_micros if is_hard else 0)
-        return dict(zip(UNITS, (self.runs, self.tokens, cost_micros), strict=True))
 
 
 @frozen
@@ -241,6 +226,7 @@ class _Ledger:
 
     def _exact(self, window: _Window, budget: Budget, since_ms: int) -> Spending:
         node, subtree, used = self._index.node, window.subtree, self._used(window, since_ms)
+        used = used.plus(PrunedSpending.of(node).used(subtree, since_ms))
         if not budget.is_hard:
             return Spending(subtree, budget, used)
         more = [
@@ -261,6 +247,9 @@ class _Ledger:
         past = evolve(window, used=Amounts())
         if window.period_s and self._index.covers(at_ms - 1_000 * window.period_s):
             past.add_period(self._index, at_ms - 1_000 * window.period_s, window.since_ms, 1)
+            pruned = partial(PrunedSpending.of(self._index.node).used, window.subtree)
+            past.add(pruned(min(at_ms - 1_000 * window.period_s, window.since_ms)), 1)
+            past.add(pruned(window.since_ms), -1)
         return (past.used or Amounts()).by_unit(is_hard=True)
 
     def _used(self, window: _Window, since_ms: int) -> Amounts:

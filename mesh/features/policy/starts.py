@@ -26,6 +26,7 @@ from mesh.features.index.items import Item
 from mesh.features.index.service import Index, index_of
 from mesh.features.index.tables import Previous
 from mesh.features.policy.gates import review_gates
+from mesh.features.policy.pruned_spending import PrunedSpending
 from mesh.node.node import Node
 from mesh.operations.context import Context
 from mesh.operations.token_scope import is_within
@@ -40,6 +41,8 @@ from mesh.worknode.text import to_json
 RATE: Final = (NS_PLAN, "_rate")
 #: Counts without any recent start that are kept, so that they need not be read again. A guess.
 _EMPTY_WINDOWS_MAX: Final = 64
+#: Stands for the tasks of pruned runs.
+_PRUNED: Final = WorknodeId(b"")
 _RECENT: Final = """
     SELECT id, coalesce(scope, parent), at_ms FROM spent CROSS JOIN item ON item.key = spent.item
     WHERE at_ms > ?
@@ -154,6 +157,10 @@ class Starts:
         for task, scope, at_ms in index.rows(_RECENT, max(-1, now_ms - 1_000 * rate.period_s)):
             if window.contains(self.node.replica.store, task, scope):
                 window.add(task, at_ms)
+        since_ms = now_ms - 1_000 * rate.period_s
+        for at_ms, amounts in PrunedSpending.of(self.node).charges(rate.subtree, since_ms):
+            for _ in range(min(amounts.runs, rate.starts)):
+                window.add(_PRUNED, at_ms)
         if self._observe not in index.observers:
             index.observers.append(self._observe)
         # Over the years, most rates are those of finished batches.

@@ -76,7 +76,7 @@ def empty_entry_store(
     table, pruning = EntryTable(), stored_pruning(reader)
     store = Store(root_worknode(mesh_id), table.order, table.dot_id)
     if pruning is not None:
-        store.pruned_keys = pruning.manifest.keys
+        store.manifest, store.pruned_keys = pruning.manifest, pruning.manifest.keys
     ledger = Ledger(mesh_id, pruning=pruning)
     return EntryStore(ledger, table, store, Clock(), reader, author, verifier.data)
 
