@@ -32,6 +32,8 @@ OnReady = Callable[[Mapping[str, Any]], None]
 #: collection took a seventh of the time spent applying entries. This costs 1 MB. It is set only
 #: here, because an embedded node does not own its interpreter.
 COLLECT_AFTER: Final = (50_000, 20, 100)
+#: Within this time after a pruning, every service has moved to the new state.
+_RELEASE_S: Final = 8.0
 #: The commit thread waits this long for the interpreter's lock after each statement, while the
 #: event loop computes. Python's default is 5 ms.
 SWITCH_S: Final = 0.001
@@ -203,6 +205,19 @@ def tune_interpreter() -> None:
     gc.enable()
 
 
+async def _free_pruned_state(node: Any) -> None:
+    """Collect the state that a pruning has replaced. Full collections are otherwise very rare."""
+    import trio  # noqa: PLC0415 - as above
+
+    swaps = trio.Semaphore(0)
+    node.pruner.after_swap.append(swaps.release)
+    while True:
+        await swaps.acquire()
+        await trio.sleep(_RELEASE_S)
+        gc.unfreeze()
+        gc.collect()
+
+
 def _start_services(node: Any, backup_folder: str, nursery: Any) -> None:
     from cli.daemon import settings  # noqa: PLC0415 - as above
     from mesh.api.background import run_with_restart, services  # noqa: PLC0415 - as above
@@ -210,6 +225,7 @@ def _start_services(node: Any, backup_folder: str, nursery: Any) -> None:
     current = partial(settings.current, node.home.path)
     for name, run in services(node, current, backup_folder).items():
         nursery.start_soon(run_with_restart, node, name, run)
+    nursery.start_soon(_free_pruned_state, node)
 
 
 async def _serve_metrics(node: Any, address: tuple[str, int]) -> None:

@@ -105,6 +105,14 @@ class Unknown(MeshError):
     retryable = True
 
 
+class Replaced(Unavailable):
+    """A pruning has replaced the state that was being read. Reading again gets the new one."""
+
+    @classmethod
+    def by_pruning(cls) -> Replaced:
+        return cls("the node was pruned during this call", hint="try again")
+
+
 class StorageError(MeshError):
     """Disk I/O failed or a file is damaged. The message names the file and the remedy."""
 

@@ -96,6 +96,13 @@ class Node:
     #: When the last call arrived, by `perf_counter`.
     asked_s: float = 0.0
 
+    def __attrs_post_init__(self) -> None:
+        self.pruner.after_swap.append(self._release_old_state)
+
+    def _release_old_state(self) -> None:
+        """Drop what may not be read for a long time, and would keep a replaced store in memory."""
+        self._astray = None
+
     @property
     def home(self) -> Home:
         return self._parts.home
@@ -129,7 +136,8 @@ class Node:
         """
         This node's copy of the shared data, for reading only.
 
-        Do not keep a reference: the object is replaced after a failed database commit.
+        Do not keep a reference: the object is replaced after a failed database commit. A pruning
+        replaces its stores and changes all local numbers and dots, so keep none across an await.
         """
         return self._parts.driver.engine.replica
 
@@ -138,7 +146,11 @@ class Node:
         """The queue of tasks that are ready to be started, in priority order."""
         store = self.replica.store
         if self._tasks is None or self._tasks.store is not store:
+            earlier = self._tasks
             self._tasks = Backlog(store, self.now().wall_ms, Enforcement(self.replica))
+            if earlier is not None:
+                # Claims that are under way outlast the state on which they began.
+                self._tasks.promised, self._tasks.claiming = earlier.promised, earlier.claiming
         return self._tasks
 
     @property

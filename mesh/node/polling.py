@@ -8,7 +8,7 @@ from typing import NoReturn
 import trio
 
 from mesh.core.effects import Log
-from mesh.core.errors import DamagedRecord, MeshError
+from mesh.core.errors import DamagedRecord, MeshError, Replaced
 from mesh.node.node import Node
 
 
@@ -42,6 +42,8 @@ async def poll(
             if pause_s is None and quiet_s:
                 with trio.move_on_after(quiet_s):
                     await change.wait()
+        except Replaced:
+            pause_s = 0
         except DamagedRecord as error:
             pause_s = None
             node.distrust(error)

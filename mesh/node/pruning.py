@@ -30,6 +30,7 @@ from mesh.replica.pruning.compose import Composed
 from mesh.replica.pruning.exchange import Attempt
 from mesh.replica.pruning.rewrite import Rewrite, fetch_manifest, sign
 from mesh.storage import SqliteStore
+from mesh.storage.index_file import delete_index
 
 _T = TypeVar("_T")
 #: How long the work runs before the node gets a turn. No shorter than a batch, so that the rewrite
@@ -50,6 +51,8 @@ class Pruner:
     rewrite: Rewrite | None = None
     #: Called when a rewrite has passed its checks, before the swap.
     before_swap: list[Callable[[Rewrite], Awaitable[None]]] = field(factory=list)
+    #: Called once the node runs on the new database.
+    after_swap: list[Callable[[], None]] = field(factory=list)
     _offered: trio.Event = field(factory=trio.Event)
 
     @property
@@ -79,6 +82,8 @@ class Pruner:
                 attempt.pruning = await self.work(fetch_manifest(attempt.order))
             await self._prune(attempt.pruning, None)
         except Exception as error:  # noqa: BLE001 - the node keeps its data, and goes on
+            if self.driver.engine.machines.prunings.attempt() not in (attempt, None):
+                return  # The peer has moved on to a later order, which is followed instead.
             attempt.fail(storage_error(error), system_now())
             fields = ("generation", attempt.order.generation), ("error", str(attempt.error))
             self.log(Log("warning", "pruning.failed", fields))
@@ -132,6 +137,8 @@ class Pruner:
         finally:
             self.rewrite = None
             remove(self.path)
+        for notify in self.after_swap:
+            notify()
         fields = ("generation", pruning.order.generation), ("stall_ms", round(stall_s * 1000))
         self.log(Log("info", "pruning.done", fields))
 
@@ -143,6 +150,8 @@ class Pruner:
         metadata = rewrite.finish()
         target.copy_local_data(self.store, since_hlc)
         target.commit(metadata)
+        # Before the rename, so that no crash leaves pruned text in it.
+        delete_index(self.path.parent)
         self.store.replace_with(target, reach)
         return Swapped(tuple(sorted(rewrite.changed)))
 

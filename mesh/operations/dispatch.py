@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from functools import cache, partial
 from importlib import import_module
 from typing import Any
@@ -89,9 +88,20 @@ async def _handle(context: Context, operation: Operation, arguments: dict[str, A
 
 
 async def _read(context: Context, operation: Operation, arguments: dict[str, Any]) -> Any:
-    """Call the handler of a read. If it finds the search index corrupt, rebuild and retry."""
-    with suppress(IndexReset):
+    """Call the handler of a read. Repeat it if the search index or the state was replaced."""
+    pruning = context.node.prunings.own
+    try:
         return await handler_of(operation)(context, arguments)
+    except IndexReset:
+        pass
+    except Exception:
+        # Items and local numbers that it had collected may be gone, which can raise anything.
+        is_repeatable = not (
+            operation.is_long_poll or operation.is_stream or arguments.get("claim")
+        )
+        if context.node.prunings.own == pruning or not is_repeatable:
+            raise
+        await context.node.settled()
     return await handler_of(operation)(context, arguments)
 
 

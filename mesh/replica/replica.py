@@ -156,7 +156,8 @@ class Replica:
             verifier=verifier,
         )
         new.clock.observe(old.clock.last)
-        new.store.reported = old.store.reported
+        new.store.reported, new.store.finder = old.store.reported, old.store.finder
+        old.retire()
         new.moved.update(old.ledger.lanes(), new.ledger.lanes())
         new.has_revocation = True
         new.fold.drafts += [
@@ -202,6 +203,12 @@ class Replica:
     @property
     def table(self) -> EntryTable:
         return self.entry_store.table
+
+    @property
+    def log_version(self) -> tuple[bytes, int]:
+        """A value that changes with the log. Its length alone can recur after a pruning."""
+        pruning = self.entry_store.ledger.pruning
+        return pruning.order.digest if pruning else b"", self.table.last
 
     @property
     def pending(self) -> PendingRows:

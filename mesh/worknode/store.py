@@ -222,6 +222,14 @@ class Store:
         self._followers.append(set())
         return self._followers[-1]
 
+    def feeds(self, changed: set[WorknodeId]) -> bool:
+        """
+        Whether *changed* came from this store's `follow`, and not from a store that it replaced.
+
+        A follower that kept the store to compare it would keep a replaced one in memory.
+        """
+        return id(changed) in map(id, self._followers)
+
     def follow_rarely(self) -> set[WorknodeId]:
         """
         Like `follow`, for a caller that may not look for a long time.

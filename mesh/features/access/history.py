@@ -80,7 +80,9 @@ async def history(context: Context, args: HistoryArgs) -> list[HistoryRow]:
     worknode_id = resolve(replica, args["node"])
     views, skipped = Views(replica, label=context.labels()), _skipped(replica.store, worknode_id)
     rows = _pending_rows(replica, views, worknode_id)
-    for count, n in enumerate(replica.entry_store.touching(worknode_id)[-args["limit"] :]):
+    entry_store = replica.entry_store
+    for count, n in enumerate(entry_store.touching(worknode_id)[-args["limit"] :]):
+        entry_store.require_current()
         rows += _rows_of(replica, views, worknode_id, n, skipped)
         if count % _CHECKPOINT_ROWS == 0:
             await trio.lowlevel.checkpoint()

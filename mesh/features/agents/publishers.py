@@ -12,12 +12,10 @@ from mesh.features.agents.registry import profile_field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.node_profile import profile_id
-from mesh.worknode.store import Store
 
 
 @define(eq=False)
 class _Publishers:
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     _members: tuple[NodeKey, ...] = ()
     _by_profile: dict[WorknodeId, NodeKey] = field(factory=dict)
@@ -35,8 +33,8 @@ class _Publishers:
     def _changed_members(self, replica: Replica) -> set[NodeKey]:
         """Return the members that are new since the last call, or whose profile has changed."""
         store, members = replica.store, replica.entry_store.ledger.members()
-        if self._store is not store:
-            self._store, self._changed, self._by_field = store, store.follow_rarely(), {}
+        if not store.feeds(self._changed):
+            self._changed, self._by_field = store.follow_rarely(), {}
         changed = {self._by_profile[item] for item in self._changed if item in self._by_profile}
         self._changed.clear()
         if members is not self._members:

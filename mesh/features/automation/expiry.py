@@ -30,7 +30,7 @@ from mesh.operations.timeslice import TimeSlices, refresh_backlog
 from mesh.operations.token_scope import tokens_of
 from mesh.operations.tokens import Token
 from mesh.worknode.lifecycle.writer import HistoryWriter
-from mesh.worknode.store import STATUS, Store
+from mesh.worknode.store import STATUS
 from mesh.worknode.text import id_text
 
 _INTERVAL_S: Final = 1.0
@@ -60,7 +60,6 @@ class _GrantEnds:
     It avoids examining claims under permanent grants at every check.
     """
 
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     #: The digest of all grants and revocations when the index was last updated.
     _authority: bytes = b""
@@ -74,8 +73,8 @@ class _GrantEnds:
         """
         replica, backlog = node.replica, node.tasks
         backlog.refresh()
-        if self._store is not replica.store:
-            self._store, self._changed, self._authority = replica.store, replica.store.follow(), b""
+        if not replica.store.feeds(self._changed):
+            self._changed, self._authority = replica.store.follow(), b""
         if (authority := replica.port.roots()[0]) != self._authority:
             self._authority, self._ends_ms = authority, {}
             self._changed.update(backlog.claims.tasks(None))

@@ -79,11 +79,12 @@ async def _prepare(node: Node) -> None:
     # The snapshot itself finds the same damage, and has the state rebuilt.
     with suppress(DamagedRecord):
         for _ in range(ROUNDS_MAX):
-            before = node.replica.table.last
-            for _ in prepare_snapshot(node.replica.entry_store):
+            before, entry_store = node.replica.table.last, node.replica.entry_store
+            for _ in prepare_snapshot(entry_store):
                 await slices.next()
                 # As in background work, so that no commit waits for the interpreter's lock.
                 await node.settled()
+                entry_store.require_current()
             if node.replica.table.last - before <= UNPREPARED_MAX:
                 break
 

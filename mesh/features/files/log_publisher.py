@@ -26,7 +26,6 @@ from mesh.operations.timeslice import TimeSlices
 from mesh.storage import attempt_logs
 from mesh.storage.blobs import BlobStore
 from mesh.worknode.files import DELETED, ROLE_LOG, FileRecord, file_record, logs_of
-from mesh.worknode.store import Store
 from mesh.worknode.text import id_bytes, id_text
 
 #: How often the tasks that have changed are looked at.
@@ -54,7 +53,6 @@ class LogPublisher:
 
     node: Node
     _lock: trio.Lock = field(factory=trio.Lock)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     #: Whether all logs were listed, after which only those of changed tasks need to be.
     _has_listed: bool = False
@@ -95,9 +93,8 @@ class LogPublisher:
 
     async def _collect(self) -> None:
         node, ledger = self.node, self.node.replica.entry_store.ledger
-        if self._store is not node.replica.store:
-            self._store = node.replica.store
-            self._changed, self._has_listed = self._store.follow(), False
+        if not node.replica.store.feeds(self._changed):
+            self._changed, self._has_listed = node.replica.store.follow(), False
         changed = self._changed | self._running
         self._changed.clear()
         if trio.current_time() >= self._retry_due_s:

@@ -60,6 +60,12 @@ class FileStorage:
     _added: int = 0
     _offset: int | None = None
 
+    def __attrs_post_init__(self) -> None:
+        self.node.pruner.after_swap.append(self._drop_index)
+
+    def _drop_index(self) -> None:
+        self._index = None
+
     @classmethod
     def of(cls, node: Node) -> FileStorage:
         return node.services.get(cls, lambda: cls(node, BlobStore.of(node.home.path)))

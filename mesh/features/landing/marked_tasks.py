@@ -10,7 +10,6 @@ from crdt.classes import define, field
 from mesh.node.node import Node
 from mesh.replica.replica import Replica
 from mesh.worknode.names import is_archived
-from mesh.worknode.store import Store
 
 #: Decides from a task's own fields whether it is marked.
 Mark = Callable[[Replica, WorknodeId], object]
@@ -22,7 +21,6 @@ class MarkedTasks:
 
     node: Node
     mark: Mark
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     _marked: set[WorknodeId] = field(factory=set)
 
@@ -35,8 +33,8 @@ class MarkedTasks:
     def refresh(self, most: int = sys.maxsize) -> bool:
         """Read up to *most* changed items; return whether none remain."""
         replica = self.node.replica
-        if self._store is not replica.store:
-            self._store, self._marked = replica.store, set()
+        if not replica.store.feeds(self._changed):
+            self._marked = set()
             self._changed = replica.store.follow_rarely()
             self._changed.update(replica.store.unfinished())
         self.node.tasks.refresh()

@@ -79,8 +79,8 @@ class _Landers:
 
     own: dict[_Queue, set[Process]] = field(factory=dict)
     published: dict[NodeKey, dict[_Queue, _State]] = field(factory=dict)
-    #: The length of the log when `published` was read.
-    read_at: int = -1
+    #: The version of the log when `published` was read.
+    read_at: tuple[bytes, int] | None = None
 
 
 def note_poll(context: Context, args: LandingQueueArgs, under: WorknodeId) -> None:
@@ -155,8 +155,8 @@ async def publish(node: Node) -> None:
 def _published(context: Context) -> dict[NodeKey, dict[_Queue, _State]]:
     node, landers = context.node, context.services.get(_Landers)
     replica = node.replica
-    if landers.read_at != replica.table.last:
-        landers.read_at = replica.table.last
+    if landers.read_at != replica.log_version:
+        landers.read_at = replica.log_version
         landers.published = {
             author: states
             for author in publishers(node, _FIELD)

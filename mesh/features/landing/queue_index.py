@@ -23,7 +23,6 @@ from mesh.replica.replica import Replica
 from mesh.worknode.names import ancestors_of
 from mesh.worknode.stage import Stage
 from mesh.worknode.stops import LANDING
-from mesh.worknode.store import Store
 
 #: A delivery's priority, its timestamp and its task.
 Rank = tuple[int, int, WorknodeId]
@@ -84,7 +83,6 @@ class QueueIndex:
 
     changes: Counter[str | None] = field(factory=Counter)
     _node: Node = field(init=False)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     _entries: dict[WorknodeId, _Entry] = field(factory=dict)
     _lanes: dict[Lane, list[Rank]] = field(factory=dict)
@@ -145,8 +143,8 @@ class QueueIndex:
     def refresh(self, node: Node) -> None:
         self._node, store = node, node.replica.store
         node.tasks.refresh()
-        if self._store is not store:
-            self._store, self._changed = store, store.follow_rarely()
+        if not store.feeds(self._changed):
+            self._changed = store.follow_rarely()
             self._changed.update(self._entries, store.unfinished())
             self.changes[None] += 1
         if not self._changed:

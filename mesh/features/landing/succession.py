@@ -64,7 +64,8 @@ class _Takes:
                 for register, write in _writes_in(replica, n, folder):
                     if "epoch" in write.value:
                         self.writes[register].append(write)
-        valid = (w for w in self.writes[name] if table.should_apply(table.number[w.entry_id]))
+        kept = (w for w in self.writes[name] if w.entry_id in table.number)
+        valid = (w for w in kept if table.should_apply(table.number[w.entry_id]))
         return sorted(valid, key=lambda write: write[:4])
 
 

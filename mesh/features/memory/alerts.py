@@ -13,7 +13,6 @@ from mesh.triggers.effects import ESCALATES
 from mesh.triggers.escalations import KIND
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import Readable, read_fields
-from mesh.worknode.store import Store
 from mesh.worknode.text import node_value
 from mesh.worknode.view import kind_of
 
@@ -27,7 +26,6 @@ class _Unresolved:
     and committed for each.
     """
 
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     _alerts: set[WorknodeId] = field(factory=set)
 
@@ -36,8 +34,8 @@ class _Unresolved:
         while True:
             await node.settled()
             store = node.replica.store
-            if self._store is not store:
-                self._store, self._changed, self._alerts = store, store.follow_rarely(), set()
+            if not store.feeds(self._changed):
+                self._changed, self._alerts = store.follow_rarely(), set()
                 self._changed.update(store.unfinished())
             if not self._changed:
                 self._changed.clear()  # An emptied set keeps its memory until it is cleared.

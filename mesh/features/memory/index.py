@@ -22,7 +22,6 @@ from mesh.storage.index_file import has_tokenizer
 from mesh.worknode.error_fingerprint import SIMILAR, fingerprint_of, fingerprint_similarity
 from mesh.worknode.names import is_archived
 from mesh.worknode.reading import read_fields
-from mesh.worknode.store import Store
 from mesh.worknode.view import kind_of
 
 #: Kinds that are searchable.
@@ -141,7 +140,6 @@ async def memory_index(node: Node) -> MemoryIndex:
 class _Changes:
     """Counts the changes to items of `KINDS`, and those that the search index is known to have."""
 
-    store: Store | None = None
     unread: set[WorknodeId] = field(factory=set)
     count: int = 0
     #: The index's generation and `count` before the last refresh.
@@ -156,8 +154,8 @@ async def knowledge_index(node: Node) -> MemoryIndex:
     """
     await node.settled()
     changes, index, store = node.services.get(_Changes), index_of(node), node.replica.store
-    if changes.store is not store:
-        changes.store, changes.unread, changes.indexed = store, store.follow_rarely(), None
+    if not store.feeds(changes.unread):
+        changes.unread, changes.indexed = store.follow_rarely(), None
     # An item without a kind may have lost it in a revocation.
     changes.count += any(kind_of(store, item) in {*KINDS, "message", ""} for item in changes.unread)
     changes.unread.clear()

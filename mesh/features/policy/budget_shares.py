@@ -75,7 +75,7 @@ class BudgetShares:
     _saved_ms: int | None = None
     #: The subtrees of each lasting member's workers, and the length of the log when it was read.
     _workers: dict[NodeKey, set[WorknodeId]] = field(factory=dict)
-    _read_at: int = -1
+    _read_at: tuple[bytes, int] | None = None
     #: A member that is limited to a subtree has no profile, so nobody sets anything aside for it.
     is_unpublished: bool = False
 
@@ -85,8 +85,8 @@ class BudgetShares:
 
     def _members(self) -> dict[NodeKey, set[WorknodeId]]:
         replica = self.node.replica
-        if self._read_at != replica.table.last:
-            members, self._read_at = lasting_members(replica.entry_store), replica.table.last
+        if self._read_at != replica.log_version:
+            members, self._read_at = lasting_members(replica.entry_store), replica.log_version
             self._workers = {key: {*workers_of(self.node, key).values()} for key in members}
         return self._workers
 

@@ -342,9 +342,10 @@ async def correct_usage(context: Context, args: UsageCorrectArgs) -> RecordedUsa
             f"run {number} of task {short} has not ended, and its hard budget would miss the rest",
             hint=f"stop it first: mesh pause {short} --now",
         )
-    write = correction_write(task_id, replica.author_of(claim.at), claim.attempt, counts)
-    await context.submit([write])
+    author = replica.author_of(claim.at)
+    await context.submit([correction_write(task_id, author, claim.attempt, counts)])
     replica = context.node.replica
+    claim = replica.store.task_state(task_id).claims[author, claim.attempt]
     usage = total_usage(run for run in runs_of(replica, task_id) if run.claim.at == claim.at)
     return {**reference(replica, task_id), "attempt": claim.attempt, "usage": usage}
 

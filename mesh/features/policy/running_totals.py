@@ -39,8 +39,8 @@ class RunningTotals:
 
     readings: dict[tuple[WorknodeId, int], Reading] = field(factory=dict)
     _logged: dict[WorknodeId, dict[tuple[NodeKey, int], Reported]] = field(factory=dict)
-    #: The length of the log when `_logged` was read.
-    _read_at: int = -1
+    #: The version of the log when `_logged` was read.
+    _read_at: tuple[bytes, int] | None = None
 
     @property
     def own(self) -> tuple[RunTotal, ...]:
@@ -52,8 +52,8 @@ class RunningTotals:
 
     def logged(self, node: Node, task: WorknodeId, author: NodeKey, attempt: int) -> Reported:
         """Return what a run itself has logged. A correction must not revive its totals."""
-        if self._read_at != node.replica.table.last:
-            self._read_at, self._logged = node.replica.table.last, {}
+        if self._read_at != node.replica.log_version:
+            self._read_at, self._logged = node.replica.log_version, {}
         if task not in self._logged:
             self._logged[task] = reports_of(node.replica, task, is_corrected=False)
         return self._logged[task].get((author, attempt)) or Reported()

@@ -50,7 +50,9 @@ async def log(context: Context, args: LogArgs) -> list[Activity]:
     # Entries are numbered by arrival, which differs from their order in time after a partition.
     by_time = sorted(((replica.table.hlcs[n], n) for n in numbers), reverse=True)
     rows: list[Activity] = []
+    entry_store = replica.entry_store
     for hlc, n in by_time:
+        entry_store.require_current()
         if milliseconds(hlc) < since_ms or node.replica is not replica:
             return rows
         if len(rows) >= limit:

@@ -65,13 +65,12 @@ class _Known:
     """The flags of recent tasks, by task, its messages, and what other items add to them."""
 
     flags: dict[tuple[WorknodeId, int, tuple[object, ...]], list[Flag]] = field(factory=dict)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
 
     def forget_changed(self, store: Store) -> None:
         """A write from across a partition may be older than the task's last change."""
-        if self._store is not store:
-            self._store, self._changed, self.flags = store, store.follow(), {}
+        if not store.feeds(self._changed):
+            self._changed, self.flags = store.follow(), {}
         self.flags = {key: it for key, it in self.flags.items() if key[0] not in self._changed}
         self._changed.clear()
 

@@ -20,12 +20,11 @@ from mesh.worknode.store import Store
 class _Watches:
     by_item: dict[WorknodeId, set[ItemWatch]] = field(factory=dict)
     turn: trio.Lock = field(factory=trio.Lock)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
 
     def distribute(self, store: Store) -> None:
-        if self._store is not store:
-            self._store, self._changed = store, store.follow_rarely()
+        if not store.feeds(self._changed):
+            self._changed = store.follow_rarely()
             self._changed.update(self.by_item)
         for item in self._changed:
             for watch in self.by_item.get(item, ()):

@@ -160,7 +160,7 @@ def _suits_a_handler(context: Context, task: WorknodeId) -> bool:
 async def strays(context: Context, args: LoopStraysArgs) -> list[Stray]:
     node, owners = context.node, context.services.get(_Owners)
     await refresh_backlog(node, TimeSlices(node))
-    earlier = dict(node.tasks.claims_of(node.node_key))
+    earlier = {task: claim.hlc for task, claim in node.tasks.claims_of(node.node_key).items()}
     await trio.sleep(STRAY_S if context.has_listener else 0)
     await node.settled()
     selects, session = Eligibility(context, TaskFilter.of(args)).selects, Caller.of(context).session
@@ -171,7 +171,7 @@ async def strays(context: Context, args: LoopStraysArgs) -> list[Stray]:
         owner = owners.by_task.get(task, _Owner(None))
         if args["request"] and owner.request == args["request"]:
             found.append({"id": id_text(task), "has_run": False})
-        elif earlier.get(task) == claim and not (owner.process and is_running(owner.process)):
+        elif earlier.get(task) == claim.hlc and not (owner.process and is_running(owner.process)):
             found.append({"id": id_text(task), "has_run": True})
     return found
 
@@ -186,14 +186,14 @@ async def watch(context: Context, args: LoopWatchArgs) -> list[RunState]:
     deadline_s = trio.current_time() + (args["seconds"] if context.has_listener else 0)
     with closing(ItemWatch(node)) as changes:
         while True:
-            store = node.replica.store
-            changes.add(item for task in tasks for item in lineage(store, task))
+            changes.add(item for task in tasks for item in lineage(node.replica.store, task))
             states = (_run_state(context, *run) for run in runs)
             news = [it for it in states if it["stop"] or it["state"] is not ClaimState.HELD]
             news += [_run_state(context, *it) for it in claims if not _is_holder(context, it[0])]
             if news or trio.current_time() >= deadline_s:
                 return news
-            pause_s = _SPENDING_S if any(is_hard(store, task) for task, _ in runs) else math.inf
+            is_metered = any(is_hard(node.replica.store, task) for task, _ in runs)
+            pause_s = _SPENDING_S if is_metered else math.inf
             await changes.changes(min(deadline_s, trio.current_time() + pause_s))
             # Many runs that report progress would otherwise each have all the others read.
             await trio.sleep(len(tasks) / 1_000)

@@ -12,7 +12,6 @@ from mesh.node.node import Node
 from mesh.observe.processes import is_running
 from mesh.operations.timeslice import TimeSlices
 from mesh.worknode.names import is_archived
-from mesh.worknode.store import Store
 from mesh.worknode.task_state import Step
 
 
@@ -20,7 +19,6 @@ from mesh.worknode.task_state import Step
 class ClaimWatch:
     """This node's claims by the process that holds them, and those with a time limit."""
 
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     #: The agent and its process, for each claimed task.
     _holders: dict[WorknodeId, tuple[WorknodeId, Process | None]] = field(factory=dict)
@@ -37,8 +35,8 @@ class ClaimWatch:
 
         Cost: O(changed items + processes + the result).
         """
-        if self._store is not node.replica.store:
-            self._store, self._changed = node.replica.store, node.replica.store.follow()
+        if not node.replica.store.feeds(self._changed):
+            self._changed = node.replica.store.follow()
             node.tasks.refresh()
             self._changed.update(self._holders, node.tasks.claims.tasks([node.node_key]))
         slices = TimeSlices(node)

@@ -42,7 +42,7 @@ async def pause(context: Context, args: PauseArgs) -> Paused:
         )
     stop = stops.Braked() if args["now"] else stops.Paused()
     await context.submit(stops.put(writer_for(context, target), stop))
-    claimed = context.node.tasks.claimed()
+    store, claimed = context.node.replica.store, context.node.tasks.claimed()
     running = [task for task in claimed if target == task or target in ancestors_of(store, task)]
     more: Braking = await braking(context, running) if args["now"] else {}
     return {**context.response(target), "running": len(running), **more}

@@ -116,7 +116,7 @@ async def redrive(context: Context, args: RedriveArgs) -> list[WorknodeSummary]:
         )
     for task_id, has_expired, since_ms in requeued:
         # The swarm's default counts from the creation, so the task needs a later time of its own.
-        lifetime_s = backlog.default_lifetime_s(task_id)
+        lifetime_s = context.node.tasks.default_lifetime_s(task_id)
         age_s = (now_ms - since_ms) // 1_000 + 1
         own = "" if lifetime_s is None else f"{age_s + lifetime_s}s"
         lifetime = (("expires_after", own),) if has_expired else ()

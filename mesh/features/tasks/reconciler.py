@@ -38,7 +38,6 @@ from mesh.worknode.lifecycle.mirror import mirror_writes
 from mesh.worknode.markers import OF_GOAL, marker_writes
 from mesh.worknode.names import is_archived
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import Store
 from mesh.worknode.task import Row
 from mesh.worknode.task_state import CANCELLED, COMPLETED
 
@@ -53,7 +52,6 @@ _STEPS_MAX: Final = 8
 class _Changes:
     """The items that have changed since the last pass."""
 
-    store: Store | None = None
     items: set[WorknodeId] = field(factory=set)
 
 
@@ -72,14 +70,14 @@ async def reconcile(node: Node) -> None:
     changes = node.services.get(_Changes)
     slices = TimeSlices(node, is_background=True, patience_s=RECONCILE_S)
     await node.settled()
-    if changes.store is not (store := node.replica.store):
-        changes.store, changes.items = store, store.follow()
+    if not (store := node.replica.store).feeds(changes.items):
+        changes.items = store.follow()
         changes.items.update(store.unfinished())
     changed = set(changes.items)
     changes.items.clear()
     try:
         await refresh_backlog(node, slices)
-        changed.update(node.tasks.goals(), [*filter(None, map(store.parent, changed))])
+        changed.update(node.tasks.goals(), [*filter(None, map(node.replica.store.parent, changed))])
         for item in sorted(changed):
             await settle(node, item)
             changed.remove(item)

@@ -88,13 +88,12 @@ class RefusalIndex:
     """The refusals of one node's workers."""
 
     _records: dict[Hashable, _Record] = field(factory=dict)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
 
     def refresh(self, store: Store, now_ms: int) -> None:
         """Forget what has changed. Cost: O(changed items × idle jobs)."""
-        if self._store is not store:
-            self._records, self._store, self._changed = {}, store, store.follow()
+        if not store.feeds(self._changed):
+            self._records, self._changed = {}, store.follow()
         store.tree  # noqa: B018 - reading it applies queued moves
         for key, record in list(self._records.items()):
             if record.used_ms + _UNUSED_MS < now_ms:

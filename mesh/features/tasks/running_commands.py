@@ -41,7 +41,6 @@ class RunningCommands:
     """The open streams of one node, by task. Its workers are not offered these tasks."""
 
     by_task: dict[WorknodeId, list[RunningCommand]] = field(factory=dict)
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
 
     @contextmanager
@@ -67,9 +66,9 @@ class RunningCommands:
 
     def wake_changed(self, store: Store) -> None:
         """Wake the streams whose items have changed. Cost: O(streams), or O(1) without a change."""
-        is_rebuilt = self._store is not store
+        is_rebuilt = not store.feeds(self._changed)
         if is_rebuilt:
-            self._store, self._changed = store, store.follow()
+            self._changed = store.follow()
         elif not self._changed:
             return
         for commands in self.by_task.values():

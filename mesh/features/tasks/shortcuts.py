@@ -131,6 +131,7 @@ async def cancel(context: Context, args: CancelArgs) -> WorknodeSummary:
             hint=f"reopen it first: mesh reopen {short}; or add --revert if it has landed",
         )
     await context.submit(_decision_writes(context, item, _CANCELLED, args["reason"]))
+    backlog = context.node.tasks
     for task in backlog.claimed():
         if item in ancestors_of(replica.store, task):
             is_stopped = is_called_off(context.node, task)

@@ -21,7 +21,6 @@ from mesh.operations.context import Context
 from mesh.worknode.backlog import Backlog
 from mesh.worknode.reading import read_fields
 from mesh.worknode.stage import Stage
-from mesh.worknode.store import Store
 from mesh.worknode.text import from_json, id_text, to_json
 
 #: A set with an element for each prerequisite of each stacked attempt.
@@ -93,15 +92,14 @@ def _are_sound(context: Context, tasks: Collection[WorknodeId], target: str | No
 class _Awaited:
     """An incremental index of the deliveries that are subtasks, or that an item depends on."""
 
-    _store: Store | None = None
     _changed: set[WorknodeId] = field(factory=set)
     _tasks: set[WorknodeId] = field(factory=set)
 
     def read(self, backlog: Backlog) -> set[WorknodeId]:
         """Return them, and perhaps some that nothing waits for any more."""
         backlog.refresh()
-        if self._store is not backlog.store:
-            self._store, self._changed = backlog.store, backlog.store.follow_rarely()
+        if not backlog.store.feeds(self._changed):
+            self._changed = backlog.store.follow_rarely()
             self._changed.update(backlog.parked(Stage.LANDING))
 
         def waits_to_land(task: WorknodeId) -> bool:

@@ -132,14 +132,14 @@ async def _decide(
     Raise `Conflict` if another node's different value won. If the field's consistency level is
     `auto`, fall back to an ordinary write if no majority responds, unless *expect* has conditions.
     """
-    store, is_auto = context.node.replica.store, level.name == "auto"
+    is_auto = level.name == "auto"
     try:
         outcome = await _request_decision(context, expect, write, level)
     except (Unavailable, Unknown):
         if not is_auto or expect:
             raise
         # No voter can be asked any more, so fall back to the default level.
-        return [write, tally_write(store, write.node, write.name)]
+        return [write, tally_write(context.node.replica.store, write.node, write.name)]
     store = context.node.replica.store
     records = publish_writes(store, write.node, level, outcome.decision)
     if is_auto:

@@ -335,7 +335,8 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     if task_state.holder is not None and caller.has_made(replica, task_state.holder):
         return [claim]
     holder = task_state.holder
-    is_only_claimant = holder is None or replica.author_of(holder.at) != caller.author
+    held = None if holder is None else (replica.author_of(holder.at), holder.attempt)
+    is_only_claimant = held is None or held[0] != caller.author
     # Another session may have received a permit and not yet written its claim.
     is_only_claimant = is_only_claimant and context.node.tasks.claiming.count(claim.node) <= 1
     seat = record.seats[-1]
@@ -355,7 +356,9 @@ async def claim_writes(context: Context, claim: ClaimTask) -> list[Write]:
     if await publish(context, claim.node, certificate):
         # The task was handed over to other voters, and this node has only just learned it.
         return await claim_writes(context, claim)
-    over = None if holder is None else holder.at
+    # A pruning may have changed the claim's dot meanwhile.
+    claims = context.node.replica.store.task_state(claim.node).claims
+    over = claims[held].at if held is not None and held in claims else None
     return [
         AddToSet(claim.node, NS_WORK, PERMITS[1], certificate),
         # An unresponsive holder may still be working, so the lease never expires.

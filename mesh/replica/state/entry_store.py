@@ -30,7 +30,7 @@ from capability.verdict import Verdict
 from capability.verifier import data_of
 from crdt.classes import define, field
 from crdt.hlc import Clock, milliseconds
-from mesh.core.errors import NotHereYet
+from mesh.core.errors import NotHereYet, Replaced
 from mesh.core.inputs import Now
 from mesh.core.limits import EXPECTED_MAX, SKEW_MS_MAX
 from mesh.core.ports import LogReader
@@ -61,6 +61,10 @@ META_PARKED: Final = "parked"
 META_UNVERIFIED: Final = "lent"
 #: Why the bootstrap data failed verification. The next load discards the data.
 META_BOOTSTRAP_FAILED: Final = "lent_false"
+
+
+def _retired_page(_: int) -> bytes:
+    raise Replaced.by_pruning()
 
 
 @define
@@ -108,12 +112,23 @@ class EntryStore:
     unverified_n: int = 0
     #: Whether that log is still arriving (`mesh.replica.bootstrap.backfill`).
     is_behind: bool = False
+    is_retired: bool = False
     witnesses: Witnesses = field(factory=Witnesses)
 
     def __attrs_post_init__(self) -> None:
         self.fold = Fold(self.store, self.table, self.ledger, self.data_at, self.touching)
         self.claims = OwnClaims(self.store, self.author)
         self.store.pages.read = self.table.past.read = self.reader.table_page
+
+    def retire(self) -> None:
+        """Refuse further reads from disk: the reader now has a pruned file, with other numbers."""
+        self.is_retired = True
+        self.store.pages.read = self.table.past.read = _retired_page
+
+    def require_current(self) -> None:
+        """Raise Replaced if a pruning has changed the local numbers since this was obtained."""
+        if self.is_retired:
+            raise Replaced.by_pruning()
 
     # -- reading --------------------------------------------------------------------------------
 
@@ -135,6 +150,7 @@ class EntryStore:
         return self.data_of(entry or self._found(n, self.reader.peek(n)))
 
     def _found(self, n: int, entry: Entry | None) -> Entry:
+        self.require_current()
         if entry is None and self.is_behind:
             raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
         assert entry is not None, f"entry {n} is in the table but not in the log"
@@ -150,6 +166,7 @@ class EntryStore:
         """Return the numbers of the stored entries that affect an item, ascending."""
         if self.is_behind:
             raise NotHereYet(_STILL_DOWNLOADING, hint="try again in a moment")
+        self.require_current()
         found = self.reader.touching(node)
         last = found[-1] if found else 0
         # Between the end of a commit and `committed`, its entries are in both places. A commit
