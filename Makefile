@@ -16,8 +16,8 @@ PIP    := $(BIN)/python -m pip --quiet --disable-pip-version-check
 help:
 	@echo "make demo    run the demo on this machine (DATA=folder: with your own data)"
 	@echo "make quick   lint, and the tests of make test without the journeys"
-	@echo "make test    format, lint, types, each rule's tests and the main journeys"
-	@echo "make test-full  the other journeys and the expensive cases; CI runs both"
+	@echo "make test    format, lint, types, the quick tests of each package and the main journeys"
+	@echo "make test-full  the other journeys, the properties and the expensive cases; CI runs both"
 	@echo "make test-released  the last release's tests against this program (TESTS=paths, CHANGED=1)"
 	@echo "make test-agents  the real coding agents against a scripted model (Linux, npm)"
 	@echo "make forge-tools  install Gitea and GitHub's API description for make test-full"
@@ -64,23 +64,28 @@ demo: $(RUNS)
 	@$(BIN)/python -m cli.demo $(if $(DATA),--data "$(DATA)") $(if $(UI),--ui)
 
 # Parallel test processes: two per core, since many tests wait for nodes to start or for timeouts.
+# The quick tests rarely wait, so they get one per core and a spare.
 # JOBS=0 runs them serially, in one process.
 CORES := $(shell getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1)
-JOBS  ?= $(shell expr 2 '*' $(CORES))
-PYTEST := $(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8
+SPARE := $(CORES)
+test quick: SPARE := 1
+JOBS  ?= $(shell expr $(CORES) + $(SPARE))
+PYTEST = $(BIN)/python -m pytest -n $(JOBS) --maxprocesses=8
 # The markers of the tiers after the first.
 LATER := full or slow or bench
 # The time budget of `make slow`.
 MINUTES ?= 30
 
 # The tests start thousands of commands, so bytecode is cached even if the environment disables it.
-# One process compiles the tests while mypy runs; otherwise every pytest worker would do that.
-# pytest runs last, so that its summary is the last line printed.
+# One process compiles the tests first; otherwise every pytest worker would do that.
+# mypy runs beside the tests and prints only errors, so that pytest's summary ends a good run.
 test test-full test-released quick slow: export PYTHONDONTWRITEBYTECODE :=
 test: lint
-	@$(BIN)/python -m pytest -n 0 --collect-only --quiet >/dev/null 2>&1 & \
-	  echo $(BIN)/mypy; $(BIN)/mypy; status=$$?; wait; exit $$status
-	$(PYTEST) --dist worksteal -m 'not ($(LATER))'
+	@echo "$(BIN)/mypy, beside the tests"
+	@$(BIN)/mypy --no-error-summary & types=$$!; trap 'kill $$types; exit 130' INT; \
+	  $(BIN)/python -m pytest -n 0 --quick-files --collect-only --quiet >/dev/null 2>&1; \
+	  $(PYTEST) --quick-files --dist worksteal -m 'not ($(LATER))'; status=$$?; \
+	  wait $$types || { echo "mypy failed; its errors are above" >&2; exit 1; }; exit $$status
 
 test-full: $(READY)
 	$(PYTEST) --dist worksteal -m 'full and not (slow or bench)'
@@ -96,7 +101,7 @@ lint: $(READY)
 	$(BIN)/lint-imports
 
 quick: lint
-	$(PYTEST) --quiet --dist worksteal --hypothesis-profile=few -m 'not (integration or $(LATER))'
+	$(PYTEST) --quiet --quick-files --dist worksteal --hypothesis-profile=few -m 'not (integration or $(LATER))'
 
 # The pinned coding agents, about 1.2 GB. They run only in a network namespace with nothing but
 # loopback, with an empty environment. Their homes are not in /tmp, which Codex may always write to.

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 pytest_plugins = ["tests.tiers"]
+pytest_plugins += ["tests.quick_tier", "tests.garbage_collection"]
 
 # A shell starts background jobs with SIGINT ignored, which their children would inherit.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
