@@ -33,6 +33,7 @@ HANDWRITTEN: Final[Mapping[str, tuple[str, str]]] = {
     "service": ("cli.commands.service:service", "Run the node or a worker as a system service."),
     "upgrade": ("cli.commands.cluster:upgrade", OPERATIONS["upgrade"].help),
     "backup": ("cli.commands.backup:backup", OPERATIONS["backup"].help),
+    "prune": ("cli.commands.prune:prune", OPERATIONS["prune"].help),
     "restore": ("cli.commands.backup:restore", "Restore a node's home from a backup."),
     "encryption": ("cli.commands.encryption:group", "Encrypt, lock or unlock the node's home."),
     "doctor": ("cli.commands.doctor:doctor", "Diagnose problems and repair the node's data."),
@@ -98,7 +99,7 @@ _SECTIONS: Final = {
     ),
     "Run a node": (
         "up down status sync health stats doctor config service upgrade backup restore encryption "
-        "sim help"
+        "prune sim help"
     ),
 }
 

@@ -45,6 +45,7 @@ def services(
     from mesh.features.landing import presence  # noqa: PLC0415 - as above
     from mesh.features.monitoring.monitor import run_monitor  # noqa: PLC0415 - as above
     from mesh.features.processes.service import supervise  # noqa: PLC0415 - as above
+    from mesh.features.pruning.service import keep_pruned  # noqa: PLC0415 - as above
     from mesh.features.tasks import claim_reaper, delegation, metering, reconciler  # noqa: PLC0415
     from mesh.operations.access_log import AccessLog  # noqa: PLC0415 - as above
 
@@ -64,6 +65,7 @@ def services(
         "triggers": partial(run_controllers, node),
         "helpers": partial(delegation.serve, node),
         "inviters": partial(reusable_tickets.watch_inviters, node),
+        "pruning": partial(keep_pruned, node),
         "expiry": partial(watch_expiry, node),
     }
     if housekeeping:

@@ -985,6 +985,16 @@ class ProjectModeArgs(TypedDict):
     unattended: bool
 
 
+class PruneArgs(TypedDict):
+    node: str | None
+    older_than: str | None
+    daily: bool
+    off: bool
+    dry_run: bool
+    yes: bool
+    before_ms: int | None
+
+
 class PsArgs(TypedDict):
     all: bool
 

@@ -176,6 +176,10 @@ class Confirmations:
         seq = self._seq(self.beats.signer.public)
         return {state.peer for state in self._links.values() if state.stored >= seq}
 
+    def has_exchanged(self, seq: int) -> bool:
+        """Whether a peer stores this node's data lane up to *seq*, and has sent what it wrote."""
+        return any(min(state.stored, state.confirmed) >= seq for state in self._links.values())
+
     @property
     def deadline(self) -> int | None:
         return min(map(self._due_ms, self._requests), default=None)

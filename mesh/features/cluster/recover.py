@@ -9,10 +9,11 @@ from capability.errors import TicketError
 from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from capability.recovery import recovery_key
-from mesh.core.errors import Denied, Precondition, UsageError
+from mesh.core.errors import Denied, MeshError, Precondition, UsageError
 from mesh.core.inputs import TakeIn
 from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
+from mesh.features.pruning.keeper import renew_order
 from mesh.operations.args import RecoverArgs
 from mesh.operations.context import Context
 from mesh.replica.authority.rotate import plan_takeover, sign_takeover
@@ -89,7 +90,18 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         )
         await node.request(lambda number: TakeIn(number, entries))
         result["done"] = True
+        await _renew_pruning(context)
     return result
+
+
+async def _renew_pruning(context: Context) -> None:
+    try:
+        await renew_order(context.node)
+    except MeshError as error:
+        context.warn(
+            "new members cannot join until this node has signed the last pruning again, which it "
+            f"retries while it runs: {error.message}"
+        )
 
 
 def _recovery_signer(replica: Replica, code: str) -> SeedSigner:

@@ -9,6 +9,44 @@ from mesh.operations.spec import DENIED, STOPPED, Argument, Family, Operation
 #: The default timeout of `sync --wait` and `leave`, in seconds.
 SYNC_S_DEFAULT: Final = 30.0
 
+_PRUNE: Final = Operation(
+    "prune",
+    "mesh.features.pruning.handlers:prune",
+    (
+        Argument("node", place="ITEM", help="Remove this archived subtree, whatever its age."),
+        Argument(
+            "older_than",
+            value="DURATION",
+            help="Remove finished work that has not changed for this long, such as 30d.",
+        ),
+        Argument("daily", "flag", default=False, help="Also repeat it every day, until --off."),
+        Argument("off", "flag", default=False, help="Stop the daily pruning."),
+        Argument("dry_run", "flag", default=False, help="Only show what would go."),
+        Argument("yes", "flag", default=False, help="Do not ask, and offer no backup."),
+        Argument(
+            "before_ms",
+            "int",
+            least=0,
+            is_cli_argument=False,
+            help="A preview's `before_ms`, so that nothing newer goes.",
+        ),
+    ),
+    is_long_poll=True,
+    has_custom_command=True,
+    help="Remove old finished work from every member, and erase redacted text.",
+    text="This cannot be undone, so it shows what goes and asks first. Open and failed tasks, "
+    "what they need, decisions, memories and triggers stay. Afterwards, nodes of version 0.5.0 "
+    "or older cannot connect.",
+    answer="`done, is_needed, before, before_ms, subtree, items, kinds, staying, machines, "
+    "entries, log_bytes, file_bytes, erased, generation, daily_s, too_old, absent, holders`; with "
+    "--off, only `daily_s`",
+    needs="a person on the keeper: the node that founded or recovered the mesh",
+    errors=(
+        (5, "a member's version is too old, or ITEM is not archived"),
+        DENIED,
+        (7, "no peer has confirmed that this node is up to date"),
+    ),
+)
 _INVITE: Final = Operation(
     "invite",
     "mesh.features.cluster.handlers:invite",
@@ -164,6 +202,7 @@ FAMILY: Final = Family(
                 (4, "the file exists"),
             ),
         ),
+        _PRUNE,
         Operation(
             "upgrade",
             "mesh.features.cluster.upgrade:upgrade",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 
 from capability.bodies import Tip
@@ -67,13 +67,17 @@ def is_task(store: Store, node: WorknodeId) -> bool:
 
 
 def prunable(
-    entry_store: EntryStore, floors: Floors, candidates: Iterable[WorknodeId]
+    entry_store: EntryStore,
+    floors: Floors,
+    candidates: Iterable[WorknodeId],
+    ties: Callable[[WorknodeId], Iterable[WorknodeId]] = lambda _: (),
 ) -> Generator[None, None, set[WorknodeId]]:
     """
     Return the *candidates* that can go without changing any other item.
 
     An item stays if an entry beyond the floors names it. An item that stays keeps every parent that
     it has had, since its writes were authorized through them. A task that stays keeps its subtree.
+    *ties* gives what else an item keeps.
     """
     store, gone = entry_store.store, set(candidates)
     gone.discard(store.root)
@@ -85,7 +89,7 @@ def prunable(
             yield
     staying = store.in_page_order(node for node in store.origins if node not in gone)
     for node in staying:
-        needed = [it for it in dict.fromkeys(_needed_by(store, node)) if it in gone]
+        needed = [it for it in dict.fromkeys((*_needed_by(store, node), *ties(node))) if it in gone]
         gone.difference_update(needed)
         staying += needed
         yield

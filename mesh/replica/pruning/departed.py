@@ -25,7 +25,7 @@ def departures(
     """
     keys = set()
     for key in sorted({author for author, _ in choice.floors.tips} - writers):
-        if _has_expired(ledger, choice, key):
+        if has_expired(ledger, choice, key):
             keys.add(key)
         yield
     acts = [(act, _subjects(ledger, act)) for act in ledger.links.acts.values()]
@@ -44,7 +44,8 @@ def departures(
             return keys, dropped
 
 
-def _has_expired(ledger: Ledger, choice: Choice, key: NodeKey) -> bool:
+def has_expired(ledger: Ledger, choice: Choice, key: NodeKey) -> bool:
+    """Whether an ephemeral key expired before the horizon, with all its entries settled."""
     for number in (LANE_AUTHORITY, LANE_DATA):
         lane = ledger.lane(key, number)
         is_settled = lane is None or (

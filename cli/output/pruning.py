@@ -1,0 +1,75 @@
+"""The text of `mesh prune`."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from cli.output.processes import size
+from mesh.core.durations import span
+
+_REASONS: Final = {
+    "recent": "changed since",
+    "open": "open",
+    "failed": "failed (cancel or archive them to let them go)",
+    "needs_person": "waiting for a person",
+    "needed": "needed by what stays",
+}
+_NOUNS: Final = {"artefact": "file", "pruned_task": "stub"}
+
+
+def preview(data: dict[str, Any]) -> str:
+    if not data["is_needed"]:
+        return "\n".join(_nothing(data))
+    what = "the archived subtree" if data["subtree"] else f"what ended before {data['before']}"
+    lines = [f"This removes {what}, on every member:", *_figures(data)]
+    lines.append("Pruned work cannot be shown, searched, audited, reopened or reverted.")
+    if not data["generation"]:
+        lines.append("Nodes of version 0.5.0 or older can no longer connect.")
+    if data["absent"]:
+        lines.append(f"Not connected, and pruned when they next sync: {_names(data['absent'])}.")
+    lines.append("Only a backup keeps the data, including redacted text: mesh backup FILE")
+    return "\n".join(lines)
+
+
+def outcome(data: dict[str, Any]) -> str:
+    lines = ["✓ pruned", *_figures(data)] if data["done"] else _nothing(data)
+    if data["holders"]:
+        lines.append(f"  still holding pruned data: {_names(data['holders'])}; see mesh status")
+    if data["daily_s"] is not None:
+        lines.append(
+            f"  daily: work older than {span(data['daily_s'])}, while this node runs; "
+            "to stop: mesh prune --off"
+        )
+    return "\n".join(lines)
+
+
+def _nothing(data: dict[str, Any]) -> list[str]:
+    return [f"nothing to prune from before {data['before']}", *_staying(data)]
+
+
+def _figures(data: dict[str, Any]) -> list[str]:
+    counts = [_count(number, _NOUNS.get(kind, kind)) for kind, number in data["kinds"].items()]
+    if data["machines"]:
+        counts.append(_count(data["machines"], "expired machine"))
+    files = f", and {size(data['file_bytes'])} of files" if data["file_bytes"] else ""
+    lines = [
+        f"  {', '.join(counts) or 'no items'}",
+        f"  {size(data['log_bytes'])} of the uncompressed log{files}",
+    ]
+    if data["erased"]:
+        lines.append(f"  redacted text in {_count(data['erased'], 'other item')}")
+    return lines + _staying(data)
+
+
+def _staying(data: dict[str, Any]) -> list[str]:
+    counts = [f"{number:,} {_REASONS.get(why, why)}" for why, number in data["staying"].items()]
+    return [f"  tasks that stay: {', '.join(counts)}"] if counts else []
+
+
+def _count(number: int, noun: str) -> str:
+    ending = "es" if noun.endswith("s") else "s"
+    return f"{number:,} {noun}{'' if number == 1 else ending}"
+
+
+def _names(members: list[dict[str, str]]) -> str:
+    return ", ".join(member["name"] or member["node_id"][:8] for member in members)

@@ -1,0 +1,56 @@
+"""The keeper's prunings, for the command and the background service alike."""
+
+from __future__ import annotations
+
+from capability.ids import NodeKey, WorknodeId
+from mesh.features.pruning.plan import Plan, composed_with_notes, plan
+from mesh.features.pruning.readiness import require_no_offer, require_ready
+from mesh.node.node import Node
+from mesh.replica.pruning.policy import empty_choice
+
+
+async def prune(node: Node, before_ms: int, subtree: WorknodeId | None = None) -> tuple[Plan, bool]:
+    """Prune unless that would achieve nothing. Return the plan, and whether it was carried out."""
+    await require_ready(node)
+    async with node.pruner.lock:
+        planned = await node.pruner.work(plan(node, before_ms, subtree))
+        if planned.is_empty and not needs_new_order(node):
+            return planned, False
+        require_no_offer(node)
+        await node.pruner.issue(planned.composed)
+    return planned, True
+
+
+def needs_new_order(node: Node) -> bool:
+    """Whether some member cannot follow this node's order."""
+    return has_inherited_order(node) or bool(twins(node))
+
+
+def twins(node: Node) -> list[NodeKey]:
+    """Return the peers with another order of the same keeper and generation as this node's."""
+    prunings = node.prunings
+    if (own := prunings.own) is None:
+        return []
+    return [
+        prunings.peers[link]
+        for link, order in prunings.offers.items()
+        if order != own and (order.keeper, order.generation) == (own.keeper, own.generation)
+    ]
+
+
+def has_inherited_order(node: Node) -> bool:
+    """Whether this node is the keeper, but has a former keeper's order."""
+    own, is_keeper = node.prunings.own, node.replica.entry_store.ledger.is_keeper
+    return own is not None and not is_keeper(own.keeper) and is_keeper(node.node_key)
+
+
+async def renew_order(node: Node) -> None:
+    """After a recovery, sign a pruning that removes nothing, so that newcomers can follow one."""
+    if not has_inherited_order(node):
+        return
+    async with node.pruner.lock:
+        await node.durable()
+        if has_inherited_order(node):
+            require_no_offer(node)
+            steps = composed_with_notes(node, empty_choice(node.replica))
+            await node.pruner.issue(await node.pruner.work(steps))

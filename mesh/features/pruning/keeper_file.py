@@ -1,0 +1,51 @@
+"""What the keeper notes in its home. It is not replicated, so no other member can change it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from attrs import asdict, evolve
+
+from crdt.classes import frozen
+from mesh.core.errors import LocalError
+from mesh.node.node import Node
+from mesh.storage.spool import write_durably
+
+
+@frozen
+class KeeperFile:
+    """The contents of `pruning.json`."""
+
+    #: The period of the daily pruning; None if it is off.
+    daily_s: int | None = None
+    #: When the daily pruning last ran, even if nothing went.
+    ran_ms: int = 0
+    #: The ids of the members that could not follow a pruning when they were last connected.
+    too_old: tuple[str, ...] = ()
+
+
+def _path(node: Node) -> Path:
+    return node.home.path / "pruning.json"
+
+
+def load(node: Node) -> KeeperFile:
+    """Read the file. If it is missing or damaged, the daily pruning is off."""
+    try:
+        found = KeeperFile(**json.loads(_path(node).read_bytes()))
+        found = evolve(found, ran_ms=int(found.ran_ms), too_old=tuple(map(str, found.too_old)))
+    except (OSError, ValueError, TypeError):
+        return KeeperFile()
+    is_period = type(found.daily_s) is int and found.daily_s >= 0
+    return found if is_period else evolve(found, daily_s=None)
+
+
+def save(node: Node, contents: KeeperFile) -> None:
+    if contents == load(node):
+        return
+    try:
+        write_durably(_path(node), json.dumps(asdict(contents)))
+    except OSError as error:
+        raise LocalError(
+            f"cannot write {_path(node)}: {error.strerror}", hint="free up space, and try again"
+        ) from error

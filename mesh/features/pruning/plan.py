@@ -1,0 +1,64 @@
+"""The plan of a pruning: the policy's selection, and what only features know."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from functools import partial
+
+from attrs import evolve
+
+from capability.ids import WorknodeId
+from crdt.classes import frozen
+from crdt.hlc import milliseconds
+from mesh.features.landing import changed_checks
+from mesh.features.policy.pruned_spending import spending_notes
+from mesh.features.reporting.incidents import INCIDENT_MS, unhandled
+from mesh.node.node import Node
+from mesh.replica.pruning.choice import Choice, is_task
+from mesh.replica.pruning.compose import Composed, compose
+from mesh.replica.pruning.expiry import Stays
+from mesh.replica.pruning.policy import Selection, select
+from mesh.worknode.gates import lineage
+from mesh.worknode.redaction import secrets_of
+
+
+@frozen
+class Plan:
+    """A pruning that is not signed yet."""
+
+    selection: Selection
+    composed: Composed
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether it is not worth a rewrite of every member's database."""
+        composed = self.composed
+        return not (composed.choice.items or composed.erased or composed.manifest.departed)
+
+
+def plan(node: Node, before_ms: int, subtree: WorknodeId | None) -> Generator[None, None, Plan]:
+    """Work out a pruning, in steps for `Pruner.work`. It changes nothing."""
+    if subtree is None:
+        awaiting = {*node.astray.find(), *changed_checks.unanswered(node.replica)}
+        objection = partial(_objection, node, awaiting)
+        selection = yield from select(node.replica, before_ms, objection=objection)
+    else:
+        selection = yield from select(node.replica, before_ms, subtree=subtree)
+    choice = evolve(selection.choice, secrets=tuple(secrets_of(node.replica)))
+    return Plan(selection, (yield from composed_with_notes(node, choice)))
+
+
+def composed_with_notes(node: Node, choice: Choice) -> Generator[None, None, Composed]:
+    notes = yield from spending_notes(node.replica, choice.floors, choice.items, node.now().wall_ms)
+    return (yield from compose(node.replica.entry_store, evolve(choice, notes=notes)))
+
+
+def _objection(node: Node, awaiting: set[WorknodeId], item: WorknodeId) -> Stays | None:
+    """Keep what `mesh report` still asks a person to look at."""
+    replica, store = node.replica, node.replica.store
+    if awaiting and not awaiting.isdisjoint(lineage(store, item)):
+        return Stays.NEEDS_PERSON
+    age_ms = node.now().wall_ms - milliseconds(store.worknodes[item].updated[0])
+    if age_ms < INCIDENT_MS and is_task(store, item) and unhandled(replica, item):
+        return Stays.NEEDS_PERSON
+    return None

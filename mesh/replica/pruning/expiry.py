@@ -1,0 +1,171 @@
+"""Whether one item is over and old enough to go, whatever other items need. In doubt it stays."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Final
+
+from capability.ids import CLASS_OWN, TRASH, NodeKey, WorknodeId
+from capability.keys import PUBLIC_BYTES
+from capability.ops import NS_PLAIN, NS_SELF
+from crdt.cells import SET
+from crdt.classes import frozen
+from crdt.hlc import milliseconds
+from mesh.replica.pruning.choice import Choice, is_task
+from mesh.replica.pruning.departed import has_expired
+from mesh.replica.replica import Replica
+from mesh.worknode import files, stops
+from mesh.worknode.approval import unmet_gates
+from mesh.worknode.folders import folder_named
+from mesh.worknode.gates import checked_task
+from mesh.worknode.lifecycle.status import status_of
+from mesh.worknode.markers import MARKER_KINDS
+from mesh.worknode.names import ancestors_of
+from mesh.worknode.node_profile import folder_of, has_left, profile_id
+from mesh.worknode.pruned import needs_review
+from mesh.worknode.reading import read_fields
+from mesh.worknode.record import CLAIMABLE, STUB
+from mesh.worknode.store import STATUS, Store
+from mesh.worknode.task import row_of
+from mesh.worknode.task_messages import RECIPIENTS
+from mesh.worknode.task_state import ENDED
+from mesh.worknode.text import id_bytes
+from mesh.worknode.view import kind_of
+
+#: Kinds that are part of the task above them.
+_PARTS: Final = frozenset({"result", files.KIND, "folder", "plan", *MARKER_KINDS})
+#: Kinds that outlast the archiving of an ancestor.
+_LASTING: Final = frozenset({"decision", "issue", "document", "report", "trigger"})
+_CANCELLATIONS: Final = (stops.Cancelled, stops.CancelledGoal)
+
+
+class Stays(StrEnum):
+    """Why an item stays."""
+
+    RECENT = "recent"
+    OPEN = "open"
+    FAILED = "failed"
+    NEEDS_PERSON = "needs_person"
+    #: It is no work, and so has no end: a project, a decision, a trigger.
+    LASTING = "lasting"
+    #: Something that stays needs it.
+    NEEDED = "needed"
+
+
+@frozen
+class Expiry:
+    """
+    The rules for single items.
+
+    Attributes:
+        choice: The floors and the horizon.
+        before_ms: An item that has changed since stays.
+        subtree: An archived item that a person has named. Nothing outside it goes.
+    """
+
+    replica: Replica
+    choice: Choice
+    before_ms: int
+    subtree: WorknodeId | None = None
+
+    def stays(self, item: WorknodeId) -> Stays | None:
+        """Return why *item* stays; None if it may go."""
+        store = self.replica.store
+        if not store.exists(item):
+            return Stays.LASTING
+        if self._is_recent(item):
+            return Stays.RECENT
+        kind, above = kind_of(store, item), list(ancestors_of(store, item))
+        if kind == "agent" and (machine := machine_of(store, item)) is not None:
+            return None if self._has_ended(item, machine, above) else Stays.LASTING
+        if kind in CLAIMABLE and store.task_state(item).holder is not None:
+            return Stays.OPEN
+        if TRASH in above:
+            return self._archived(item, kind, top=[item, *above][-2])
+        if self.subtree is not None:
+            # It was restored meanwhile.
+            return Stays.RECENT
+        if kind in CLAIMABLE:
+            return _task_stays(store, item)
+        return None if self._is_over(item, kind, above) else Stays.LASTING
+
+    def _is_recent(self, item: WorknodeId) -> bool:
+        changed_ms = milliseconds(self.replica.store.worknodes[item].updated[0])
+        return changed_ms >= self.before_ms or self.replica.pending.touches(item)
+
+    def _archived(self, item: WorknodeId, kind: str, *, top: WorknodeId) -> Stays | None:
+        store = self.replica.store
+        if self._is_recent(top):
+            return Stays.RECENT
+        if self.subtree is not None or item == top:
+            return None
+        file = files.file_record(store, item)
+        if kind in _LASTING or (file is not None and file.is_pinned and not file.is_deleted):
+            return Stays.LASTING
+        row = row_of(store, item)
+        return Stays.NEEDS_PERSON if row is not None and row.parked is not None else None
+
+    def _has_ended(self, agent: WorknodeId, machine: NodeKey, above: list[WorknodeId]) -> bool:
+        store, ledger = self.replica.store, self.replica.entry_store.ledger
+        if has_expired(ledger, self.choice, machine):
+            return True
+        if agent == profile_id(store.root, machine):
+            return False
+        if TRASH in above or has_left(store, machine) or not ledger.is_member(machine):
+            return True
+        fields = read_fields(self.replica, agent)
+        is_registered = any(ns == NS_PLAIN and name != "title" for ns, name, _ in fields.cells)
+        return fields.register(*STATUS) == "disconnected" and not is_registered
+
+    def _is_over(self, item: WorknodeId, kind: str, above: list[WorknodeId]) -> bool:
+        store, fields = self.replica.store, read_fields(self.replica, item)
+        file = files.file_record(store, item)
+        if file is not None and file.is_pinned and not file.is_deleted:
+            return False
+        if kind in _PARTS:
+            is_part = any(is_task(store, it) or kind_of(store, it) == STUB for it in above)
+            return is_part and not stops.standing(store, item)
+        if kind == STUB:
+            return not needs_review(store, item)
+        if kind == "alert":
+            return fields.register(*STATUS) == "over"
+        if kind == "message":
+            addresses = [id_bytes(str(it)) for it in fields.members(NS_PLAIN, RECIPIENTS, SET)]
+            is_to_tasks = bool(addresses) and all(it and is_task(store, it) for it in addresses)
+            # Such a message stays as long as its task or its alert.
+            is_part = is_to_tasks or kind_of(store, above[0]) == "alert"
+            return is_part or fields.register(*STATUS) == "read"
+        if kind == "process":
+            return is_firing(self.replica, item) and fields.register(NS_SELF, "status") == "stopped"
+        return kind == "report" and above[0] == folder_named(store, "events")
+
+
+def _task_stays(store: Store, task: WorknodeId) -> Stays | None:
+    row = row_of(store, task)
+    assert row is not None
+    if row.status not in ENDED:
+        return Stays.OPEN
+    # A check that has failed has returned its delivery, and needs no person.
+    if row.is_open and row.parked is None and checked_task(store, task) is None:
+        return Stays.FAILED
+    is_stopped = not all(isinstance(stop, _CANCELLATIONS) for stop in row.stops)
+    if is_stopped or row.parked is not None:
+        return Stays.NEEDS_PERSON
+    if row.status == "completed" and unmet_gates(store, task) is not None:
+        return Stays.NEEDS_PERSON
+    # After a race, members judge by the replayed status until the reconciler has repaired it.
+    replayed = status_of(store.worknodes[task], store.task_state(task))
+    return None if replayed in ENDED else Stays.OPEN
+
+
+def machine_of(store: Store, item: WorknodeId) -> NodeKey | None:
+    """Return the node whose agent or profile *item* is; None for any other item."""
+    origin = store.origins[item]
+    is_record = origin.parent == folder_of(store.root) and origin.key_class == CLASS_OWN
+    return NodeKey(origin.key[:PUBLIC_BYTES]) if is_record else None
+
+
+def is_firing(replica: Replica, process: WorknodeId) -> bool:
+    """Whether a trigger started the process. Its record keeps the trigger from firing again."""
+    title = read_fields(replica, process).register(NS_PLAIN, "title")
+    return str(title).startswith("trigger-")

@@ -1,0 +1,151 @@
+"""
+The keeper's policy: which items a pruning removes.
+
+An item goes if it has expired (`expiry`), and nothing that stays needs it (`ties`, `prunable`).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Generator, Iterator
+from typing import Final
+
+from attrs import evolve
+
+from capability.ids import CLASS_SHARED, WorknodeId
+from crdt.classes import define, field, frozen
+from mesh.replica.pruning.choice import Choice, Floors, prunable
+from mesh.replica.pruning.expiry import Expiry, Stays, is_firing, machine_of
+from mesh.replica.pruning.ties import Ties
+from mesh.replica.replica import Replica
+from mesh.replica.state.fold import touched_by
+from mesh.worknode import files
+from mesh.worknode.delivery import LAND
+from mesh.worknode.gates import checked_task
+from mesh.worknode.lifecycle.history import history_of, is_plain
+from mesh.worknode.markers import MARKER_KINDS
+from mesh.worknode.node_profile import folder_of
+from mesh.worknode.record import CLAIMABLE
+from mesh.worknode.text import to_json
+from mesh.worknode.view import kind_of
+
+#: Kinds that a key may create again, since that repeats no work.
+_RENEWABLE: Final = frozenset(
+    {"folder", "container", "project", "swarm", "company", "department"}
+    | {"agent", "plan", "view", "trigger", "result", files.KIND, *MARKER_KINDS}
+)
+
+
+@frozen
+class Selection:
+    """A choice without secrets and notes, and the figures that a person decides by."""
+
+    choice: Choice
+    #: The items that go, by kind.
+    kinds: Counter[str]
+    #: The tasks that stay, by reason.
+    staying: Counter[Stays]
+    #: The size of the files that go, unless an item that stays has the same content.
+    file_bytes: int
+
+
+def select(
+    replica: Replica,
+    before_ms: int,
+    *,
+    subtree: WorknodeId | None = None,
+    objection: Callable[[WorknodeId], Stays | None] = lambda _: None,
+) -> Generator[None, None, Selection]:
+    """
+    Choose what goes. Cost: reads each item once, and those that stay twice.
+
+    Args:
+        replica: The keeper's. It may change between steps, but must have nothing uncommitted.
+        before_ms: An item that has changed since stays. Without *subtree*, it is the horizon.
+        subtree: An archived item. Nothing outside it goes, and the horizon stays.
+        objection: Says why an expired item stays all the same.
+    """
+    store, choice = replica.store, empty_choice(replica)
+    if subtree is None:
+        choice = evolve(choice, horizon_ms=before_ms)
+    expiry, found = Expiry(replica, choice, before_ms, subtree), _Candidates(replica, Ties(replica))
+    staying = Counter[Stays]()
+    for item in store.in_page_order(store.origins):
+        yield
+        if subtree is not None and item != subtree and not store.tree.is_ancestor(subtree, item):
+            continue
+        reason, kind = expiry.stays(item) or objection(item), kind_of(store, item)
+        found.visit(item, kind, may_go=reason is None)
+        if reason is not None and kind in CLAIMABLE:
+            staying[reason] += 1
+    candidates = set(found.kinds)
+    for needed in _needed_by_authority(replica, before_ms):
+        candidates.difference_update(needed)
+        yield
+    if subtree is None:
+        candidates.difference_update(task for _, task in found.last_landings.values())
+    gone = yield from prunable(replica.entry_store, choice.floors, candidates, found.ties.needed_by)
+    staying[Stays.NEEDED] += sum(found.kinds[it] in CLAIMABLE for it in found.kinds.keys() - gone)
+    # Other items' old values are read from the log: by merges of texts, landers and `mesh history`.
+    records = {it for it in store.tree.family(folder_of(store.root)) if machine_of(store, it)}
+    choice = evolve(choice, items=gone, keys=found.keyed & gone, thinned=records - gone)
+    sizes = (size for (_, size), items in found.contents.items() if gone.issuperset(items))
+    return Selection(choice, Counter(map(found.kinds.__getitem__, gone)), +staying, sum(sizes))
+
+
+def empty_choice(replica: Replica) -> Choice:
+    """Return a choice that removes no item, and keeps the horizon."""
+    earlier = replica.entry_store.ledger.pruning
+    return Choice(Floors.of(replica.entry_store), earlier.manifest.horizon_ms if earlier else 0)
+
+
+@define
+class _Candidates:
+    """What the pass over the items notes, so that it need not read them again."""
+
+    replica: Replica
+    ties: Ties
+    kinds: dict[WorknodeId, str] = field(factory=dict)
+    keyed: set[WorknodeId] = field(factory=set)
+    #: All files, by hash and size.
+    contents: dict[tuple[bytes, int], list[WorknodeId]] = field(factory=dict)
+    #: By target. A new clone learns from it that the branch has existed.
+    last_landings: dict[str, tuple[int, WorknodeId]] = field(factory=dict)
+
+    def visit(self, item: WorknodeId, kind: str, *, may_go: bool) -> None:
+        store = self.replica.store
+        if kind == files.KIND and (file := files.file_record(store, item)) and not file.is_deleted:
+            self.contents.setdefault((file.digest, file.size), []).append(item)
+        if kind in CLAIMABLE and not is_plain(store.worknodes[item]):
+            self._note_landing(item)
+        if may_go:
+            self.kinds[item] = kind
+            self.ties.add(item, kind)
+            if self._must_not_recur(item, kind):
+                self.keyed.add(item)
+
+    def _note_landing(self, task: WorknodeId) -> None:
+        history = history_of(self.replica.store, task)
+        if history.completion is not None and history.landing.get("merged"):
+            land, landing = to_json(history.register(LAND)), (history.completion.hlc, task)
+            repository = land.get("repository") if isinstance(land, dict) else None
+            target = f"{repository} {history.landing.get('branch')}"
+            self.last_landings[target] = max(landing, self.last_landings.get(target, landing))
+
+    def _must_not_recur(self, item: WorknodeId, kind: str) -> bool:
+        store = self.replica.store
+        if kind == "process":
+            return is_firing(self.replica, item)
+        if kind in _RENEWABLE or store.origins[item].key_class != CLASS_SHARED:
+            return False
+        return checked_task(store, item) is None
+
+
+def _needed_by_authority(replica: Replica, before_ms: int) -> Iterator[tuple[WorknodeId, ...]]:
+    """Yield the scopes of live grants, and the items of invalid entries that may be adopted."""
+    entry_store, ledger = replica.entry_store, replica.entry_store.ledger
+    for act in list(ledger.links.acts.values()):
+        if act.grant is not None and act.grant.exp_ms >= before_ms and not ledger.cuts_of(act.id):
+            yield tuple(scope.id for scope in act.grant.scopes)
+    for n in range(1, entry_store.table.last + 1):
+        yield () if entry_store.table.should_apply(n) else touched_by(entry_store.data_at(n))

@@ -1,0 +1,95 @@
+"""Ties: the items that another item keeps from being pruned, besides its parents and subtree."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Hashable, Iterator
+from typing import Final
+
+from capability.ids import CLASS_OWN, CLASS_SHARED, WorknodeId, own_key, worknode_id
+from capability.limits import KEY_BYTES_MAX
+from capability.ops import NS_PLAIN
+from crdt.cells import SET, RegisterCell
+from crdt.classes import define, field
+from mesh.replica.replica import Replica
+from mesh.worknode.inputs import INPUT
+from mesh.worknode.node_profile import NO_SESSION, folder_of
+from mesh.worknode.reading import FieldReader, read_fields
+from mesh.worknode.record import CLAIMABLE, CLOSED, STUB
+from mesh.worknode.store import STATUS
+from mesh.worknode.task import is_ordered
+from mesh.worknode.task_messages import RECIPIENTS
+from mesh.worknode.text import id_bytes, node_of
+from mesh.worknode.view import kind_of
+
+#: The key and the title of a task of `map`; see `mesh.api.sdk.mapping`.
+_MAP_KEY: Final = re.compile(rb"map:(.+):\d+", re.DOTALL)
+_MAP_TITLE: Final = re.compile(r"(.{1,30}?) \d+: ")
+#: With a longer name, the keys of later inputs may be hashed.
+_MAP_NAME_BYTES_MAX: Final = KEY_BYTES_MAX - len("map::") - 10
+
+
+@define
+class Ties:
+    """Finds what a staying item needs. `add` each candidate first, since some ties are theirs."""
+
+    replica: Replica
+    #: The candidates that stay with an item, or with any task of a batch.
+    _tied: defaultdict[Hashable, list[WorknodeId]] = field(factory=lambda: defaultdict(list))
+
+    def add(self, candidate: WorknodeId, kind: str) -> None:
+        store, fields = self.replica.store, read_fields(self.replica, candidate)
+        owners: list[Hashable] = [*_linked(fields, "blocks", "also_child_of")]
+        if kind in CLAIMABLE:
+            owners.append(self._batch(candidate, fields))
+        elif kind == "alert":
+            owners += [it for it in _linked(fields, "related") if kind_of(store, it) in CLAIMABLE]
+        elif kind == "message":
+            addresses = (id_bytes(str(it)) for it in fields.members(NS_PLAIN, RECIPIENTS, SET))
+            owners += [it for it in addresses if it and kind_of(store, it) != "agent"]
+        for owner in filter(None, owners):
+            self._tied[owner].append(candidate)
+
+    def needed_by(self, item: WorknodeId) -> Iterator[WorknodeId]:
+        """Yield what *item* needs, possibly leaving out what was yielded before."""
+        store, fields = self.replica.store, read_fields(self.replica, item)
+        kind = kind_of(store, item)
+        yield from self._tied.pop(item, ())
+        yield from _linked(fields, "depends_on", "also_child_of")
+        for cell in fields.cells.values():
+            if isinstance(cell, RegisterCell) and (named := node_of(cell.value)):
+                yield named
+        if kind in {"alert", STUB}:
+            yield from store.tree.family(item)
+        if kind in {"alert", *CLAIMABLE}:
+            # What an alert is about, and the link between a task and its revert.
+            yield from _linked(fields, "related")
+        if kind in CLAIMABLE:
+            yield from self._tied.pop(self._batch(item, fields), ())
+            if fields.register(*STATUS) not in CLOSED:
+                yield from _linked(fields, "discovered_from")
+            for (author, _), claim in store.task_state(item).claims.items():
+                for session in {claim.session or NO_SESSION, NO_SESSION}:
+                    yield worknode_id(folder_of(store.root), CLASS_OWN, own_key(author, session))
+
+    def _batch(self, task: WorknodeId, fields: FieldReader) -> Hashable:
+        """Return what identifies the task's map or ordered list; None if it is in neither."""
+        store = self.replica.store
+        parent, origin = store.parent(task), store.origins[task]
+        if parent is not None and is_ordered(store, parent):
+            return (parent,)
+        if origin.key_class != CLASS_SHARED:
+            return None
+        keyed = _MAP_KEY.fullmatch(origin.key)
+        if keyed and len(keyed[1]) <= _MAP_NAME_BYTES_MAX:
+            return origin.parent, keyed[1]
+        titled = _MAP_TITLE.match(str(fields.stored(NS_PLAIN, "title")))
+        if titled and fields.stored(NS_PLAIN, INPUT) is not None:
+            return origin.parent, titled[1]
+        return None
+
+
+def _linked(fields: FieldReader, *names: str) -> Iterator[WorknodeId]:
+    for name in names:
+        yield from filter(None, map(node_of, fields.members(NS_PLAIN, name, SET)))
