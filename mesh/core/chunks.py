@@ -10,6 +10,7 @@ payload that is decoded later.
     4 snapshot  n; data
     5 some      n…; bundle                entries needed at start-up, ascending
     6 page      number; data              a page of the snapshot's entry table
+    7 pruning   ; order and manifest      first, if the log is pruned
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import Any, BinaryIO, Final
 from crdt.codec import Value, decode, encode
 from crdt.errors import CodecError
 
-ENTRIES, TOUCHES, PROOF, SNAPSHOT, STARTUP_ENTRIES, PAGE = 1, 2, 3, 4, 5, 6
+ENTRIES, TOUCHES, PROOF, SNAPSHOT, STARTUP_ENTRIES, PAGE, PRUNING = 1, 2, 3, 4, 5, 6, 7
 #: Set while a new member has the state but not the log: the sender and the backfill position.
 META_BACKFILL: Final = "lent_behind"
 #: Index rows per chunk.

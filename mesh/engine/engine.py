@@ -176,9 +176,10 @@ class Engine:
         self.replica.reload(item.changed, now)
         # Loans go by local numbers, which have changed.
         self.machines.backfill.stop()
+        self.machines.bootstrap_sender.asked_ms.clear()
         effects: list[Effect] = []
         for link, state in list(self.links.items()):
-            if state.hello is not None and state.hello.proto_max < hellos.PROTO_PRUNED:
+            if state.hello is not None and not state.hello.can_prune:
                 effects += self._refuse(link, GoodbyeCode.VERSION, hellos.CANNOT_PRUNE)
             elif link in self.machines.bootstrap_sender.transfers:
                 self._forget(link)
@@ -241,7 +242,7 @@ class Engine:
             self.goodbyes,
         )
         links = with_activity(self.links, heard_ms or {})
-        syncs = exclude_backfilling(syncs, self.machines.bootstrap_sender.backfilling_members(now))
+        syncs = exclude_backfilling(syncs, self.machines.unequal_peers(now))
         return status_of(self.replica, links, syncs, peers, goodbyes=goodbyes, now=now)
 
     # -- links ----------------------------------------------------------------------------------

@@ -43,7 +43,7 @@ from mesh.core.inputs import Address, Now
 from mesh.core.limits import ADDRESSES_MAX, BEAT_MS
 from mesh.core.ports import LogReader
 from mesh.gossip.limits import HELLO_BYTES_MAX
-from mesh.gossip.messages import EXT_NAME, GoodbyeCode, Hello, Join
+from mesh.gossip.messages import EXT_NAME, EXT_PRUNES, GoodbyeCode, Hello, Join
 from mesh.replica.bootstrap.sender import (
     FEATURE_BOOTSTRAP,
     FEATURE_EVICTED_FILES,
@@ -61,9 +61,7 @@ from mesh.transfer.messages import FEATURE_FILES
 from mesh.transfer.packs import FEATURE_PACKS
 
 PROTO_MIN: Final = 1
-#: A node that has pruned talks only to peers that can follow it.
-PROTO_PRUNED: Final = 2
-PROTO_MAX: Final = 2
+PROTO_MAX: Final = 1
 FEATURES: Final = (
     FEATURE_BEATS
     | FEATURE_BOOTSTRAP
@@ -187,7 +185,7 @@ def build_hello(
     auth_root, data_root = replica.port.roots()
     abstention = ((EXT_ABSTAINS, True),) if abstains(reader.meta, replica.author) else ()
     return Hello(
-        proto_min=PROTO_PRUNED if replica.entry_store.ledger.pruning else PROTO_MIN,
+        proto_min=PROTO_MIN,
         proto_max=PROTO_MAX,
         features=FEATURES,
         software=config.software,
@@ -199,7 +197,7 @@ def build_hello(
         region=config.region,
         wall_ms=max(now.wall_ms, 0),
         join=Join(chain_of(replica, reader), signature),
-        ext=((EXT_NAME, config.name), *abstention),
+        ext=((EXT_NAME, config.name), *abstention, (EXT_PRUNES, True)),
     )
 
 
@@ -249,7 +247,7 @@ def check(hello: Hello, *, replica: Replica, caller: RemotePeer, now: Now) -> tu
             f"this node supports protocol versions {PROTO_MIN} to {PROTO_MAX}, and yours supports "
             f"{hello.proto_min} to {hello.proto_max}: upgrade the older one",
         )
-    if replica.entry_store.ledger.pruning and hello.proto_max < PROTO_PRUNED:
+    if replica.entry_store.ledger.pruning and not hello.can_prune:
         raise Refused(GoodbyeCode.VERSION, CANNOT_PRUNE)
     if is_member(replica, caller.key, now):
         return ()

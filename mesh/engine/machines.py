@@ -108,7 +108,7 @@ class Machines:
         chosen = (views,) if is_choosing else ()
         pin = partial(pin_link, membership)
         prunings = Prunings(replica, encode_message, pin)
-        bootstrap_sender = BootstrapSender(replica, reader, encode_message, pin)
+        bootstrap_sender = BootstrapSender(replica, reader, encode_message, pin, prunings.offers)
         backfill = Backfill.load(replica, reader, encode_message, pin)
         voting = Voting(
             signer=replica.signer,
@@ -162,6 +162,12 @@ class Machines:
         """Tell every peer protocol that a connection closed, even if it did so mid-handshake."""
         for machine in self.all:
             machine.closed(link)
+
+    def unequal_peers(self, now: Now) -> frozenset[NodeKey]:
+        """Return the peers that may have this node's frontier, but do not store the same log."""
+        peers, offers, own = self.prunings.peers, self.prunings.offers, self.prunings.own
+        pruned_otherwise = {key for link, key in peers.items() if offers.get(link) != own}
+        return self.bootstrap_sender.backfilling_members(now) | pruned_otherwise
 
     def handles(self, message: object) -> bool:
         """Whether a peer's message is for one of these protocols, such as heartbeats or Raft."""

@@ -169,6 +169,8 @@ def _revocation_entries(replica: Replica, by: NodeKey, seq: int) -> Sequence[byt
         while first > max(1, lane.floor) and milliseconds(lane.facts(first - 1)[0]) == signed_ms:
             first -= 1
     first = max(1, first - REVOCATION_ENTRIES_MAX + 1)
+    while lane is not None and any(map(lane.is_pruned, range(first, seq))):
+        first += 1  # A range ends at its first gap.
     return replica.port.read_range(by, LANE_AUTHORITY, first, seq, REVOCATION_BYTES_MAX)
 
 

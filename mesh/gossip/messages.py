@@ -18,6 +18,9 @@ from mesh.core.inputs import Address
 
 #: Key of the hello's extension pair that holds the node's name.
 EXT_NAME: Final = 1
+#: Key of the pair that says that the node can follow a pruning. It is no feature bit or protocol
+#: version, for which earlier releases would ask to be upgraded in a mesh that never prunes.
+EXT_PRUNES: Final = 3
 
 
 class GoodbyeCode(IntEnum):
@@ -69,6 +72,10 @@ class Hello:
     def name(self) -> str:
         """The node's name, or an empty string."""
         return next((str(value) for key, value in self.ext if key == EXT_NAME), "")
+
+    @property
+    def can_prune(self) -> bool:
+        return (EXT_PRUNES, True) in self.ext
 
     @property
     def roots(self) -> tuple[bytes, bytes]:

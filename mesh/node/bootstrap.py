@@ -12,7 +12,7 @@ while the node runs (`mesh.node.bootstrap_verify`).
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from io import BufferedReader, RawIOBase
@@ -22,14 +22,16 @@ from typing import Any, BinaryIO, Final
 import trio
 
 from capability.entry import Entry
+from capability.errors import FormError
 from capability.keys import SeedSigner
+from capability.pruned_log import signed_pruning
 from crdt.classes import define, field, frozen
 from mesh.channel import Channel, ChannelError, ChannelEvent, Closed, HandshakeFailed, Message
-from mesh.core.chunks import read_chunks
+from mesh.core.chunks import PRUNING, read_chunks
 from mesh.core.errors import MeshError
 from mesh.core.inputs import Address
 from mesh.core.limits import MESSAGE_BYTES_MAX
-from mesh.core.records import PutMeta
+from mesh.core.records import PutMeta, PutPruning, Record
 from mesh.engine import hello as hellos
 from mesh.engine.hello import EngineConfig, Refused, RemotePeer
 from mesh.engine.wire import decode_message, encode_message
@@ -65,7 +67,7 @@ PART_S_MAX: Final = 30.0
 CHUNKS_AHEAD: Final = 3
 _READ_BYTES: Final = 256 * 1024
 _TRANSFER_ERRORS: Final = (
-    *(ChannelError, MeshError, Refused, tcp.DialError, ValueError, OSError),
+    *(ChannelError, FormError, MeshError, Refused, tcp.DialError, ValueError, OSError),
     *(trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError),
 )
 
@@ -156,14 +158,21 @@ def _install(
     """
     last = 0
     take = import_all if backfill_record is None else import_state
+    marks: list[Record] = [] if backfill_record is None else [backfill_record]
+
+    def log_chunks() -> Iterator[tuple[Any, ...]]:
+        for at, chunk in enumerate(read_chunks(file)):
+            if at == 0 and chunk[0] == PRUNING:
+                # Peers would disconnect a node that offered them an unsigned order.
+                signed_pruning(chunk[-1], genesis.id)
+                marks.append(PutPruning(chunk[-1]))
+            else:
+                yield chunk
 
     def write(connection: object) -> None:
         nonlocal last
-        last = take(connection, read_chunks(file), genesis)  # type: ignore[arg-type]
-        marks = [
-            PutMeta(META_UNVERIFIED, last.to_bytes(8, "big")),
-            *([] if backfill_record is None else [backfill_record]),
-        ]
+        last = take(connection, log_chunks(), genesis)  # type: ignore[arg-type]
+        marks.append(PutMeta(META_UNVERIFIED, last.to_bytes(8, "big")))
         Transaction(connection, {}).write(marks)  # type: ignore[arg-type]
 
     with store.in_bulk():

@@ -3,7 +3,8 @@ The subprocess that verifies, on a copy of the database, what a new node downloa
 
 `mesh.node.bootstrap_verify` starts it. The state is checked first. Each entry includes its
 predecessor's hash, so the last signature of a log authenticates all of it; the other signatures
-matter only to peers, which receive entries one by one.
+matter only to peers, which receive entries one by one. Below the floors of a pruning, the keeper's
+order authenticates the entries.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ from pathlib import Path
 from typing import Final
 
 from capability.entry import Entry, SignedHeader, verify_entry
-from capability.errors import CapabilityError
+from capability.errors import CapabilityError, FormError
 from capability.ids import NodeKey, WorknodeId
+from capability.pruned_log import check_log
 from capability.verifier import data_of
 from mesh.core.errors import MeshError
 from mesh.core.records import PutSnapshot
@@ -91,6 +93,7 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
     snapshot = store.snapshot() or (0, b"")
     store.commit([PutSnapshot(0, b"")])
     replayed = load()
+    _check_pruning(replayed)
     for signed in _unchained_entries(replayed):
         verify_entry(signed, mesh_id)
     store.commit([PutSnapshot(*snapshot)])
@@ -107,6 +110,14 @@ def _state_problem(store: SqliteStore, mesh_id: bytes) -> str:
         return difference(from_snapshot, replayed) or waiting_problem
     except Exception as error:  # noqa: BLE001 - a peer's snapshot can cause any error
         return f"the snapshot cannot be read: {error}"
+
+
+def _check_pruning(replayed: EntryStore) -> None:
+    """Raise FormError unless the keeper vouches for all gaps and blanked bodies."""
+    pruning = replayed.ledger.pruning
+    if pruning is not None and not replayed.ledger.is_keeper(pruning.order.keeper):
+        raise FormError("the pruning is not signed by the keeper")
+    check_log((stored.entry for stored in replayed.reader.entries()), pruning)
 
 
 def _unchained_entries(entry_store: EntryStore) -> Iterator[Entry | SignedHeader]:

@@ -12,7 +12,8 @@ import json
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -43,11 +44,24 @@ _RUN: Final = "import sys; sys.path[:0] = {}; from mesh.node.bootstrap_checks im
 E = TypeVar("E")
 
 
+class _Replaced(Exception):
+    """A pruning has replaced the loan with entries that it verified itself."""
+
+
+@asynccontextmanager
+async def _holding_loan(store: SqliteStore, pruning: trio.Lock) -> AsyncIterator[None]:
+    """Keep prunings from replacing the database during a block. Raises `_Replaced` if one has."""
+    async with pruning:
+        if not store.meta(META_UNVERIFIED):
+            raise _Replaced
+        yield
+
+
 async def verify_bootstrap(
-    store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None]
+    store: SqliteStore, driver: Driver[Any], log: Callable[[Log], None], pruning: trio.Lock
 ) -> None:
     """
-    Verify this node's bootstrap data, if not yet done.
+    Verify this node's bootstrap data, if not yet done. *pruning* is the pruner's lock.
 
     A wrong snapshot is rebuilt from the log. If the log is invalid, all of the data is dropped.
     """
@@ -57,35 +71,47 @@ async def verify_bootstrap(
     # Ask the store rather than the engine, which may be replaced in the meantime.
     while store.meta(META_BACKFILL) is not None and store.meta(META_BOOTSTRAP_FAILED) is None:  # noqa: ASYNC110
         await trio.sleep(POLL_S)
-    if problem := (store.meta(META_BOOTSTRAP_FAILED) or b"").decode(errors="replace"):
-        await _discard_state(driver, log, problem, received_count)
-        return
+    with suppress(_Replaced):
+        if problem := (store.meta(META_BOOTSTRAP_FAILED) or b"").decode(errors="replace"):
+            async with _holding_loan(store, pruning):
+                await _discard_state(driver, log, problem, received_count)
+        else:
+            await _verify(store, driver, log, pruning, received_count)
+
+
+async def _verify(
+    store: SqliteStore,
+    driver: Driver[Any],
+    log: Callable[[Log], None],
+    pruning: trio.Lock,
+    received_count: int,
+) -> None:
     folder = store.path.with_name("loan.check")
     try:
-        copy = await trio.to_thread.run_sync(_copy_database, store, folder)
+        async with _holding_loan(store, pruning):
+            copy = await trio.to_thread.run_sync(_copy_database, store, folder)
         problems = await _run_check(copy, STATE)
-        if problems["state"]:
-            await _discard_state(driver, log, problems["state"], received_count)
-        elif not problems["log"]:
-            log(Log("info", "loan.confirmed", (("entries", received_count),)))
+        async with _holding_loan(store, pruning):
+            if problems["state"]:
+                await _discard_state(driver, log, problems["state"], received_count)
+            elif not problems["log"]:
+                log(Log("info", "loan.confirmed", (("entries", received_count),)))
         problem = problems["log"] or (await _run_check(copy, SIGNATURES))["log"]
-        verdict = (
-            PutMeta(META_BOOTSTRAP_FAILED, problem.encode())
-            if problem
-            else PutMeta(META_UNVERIFIED, b"")
-        )
-        await trio.to_thread.run_sync(store.commit, [verdict])
+        shutil.rmtree(folder, ignore_errors=True)
+        async with _holding_loan(store, pruning):
+            if problem:
+                verdict = PutMeta(META_BOOTSTRAP_FAILED, problem.encode())
+                await trio.to_thread.run_sync(store.commit, [verdict])
+                await _discard_state(driver, log, problem, received_count)
+            else:
+                await trio.to_thread.run_sync(store.commit, [PutMeta(META_UNVERIFIED, b"")])
+                (await _running_engine(driver)).replica.entry_store.unverified_n = 0
+                log(Log("info", "loan.checked", (("entries", received_count),)))
     except (MeshError, OSError, ValueError) as error:
         # The next start retries; until then each entry is verified before it is forwarded.
         log(Log("error", "loan.not_checked", (("error", str(error)),)))
-        return
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    if problem:
-        await _discard_state(driver, log, problem, received_count)
-    else:
-        (await _running_engine(driver)).replica.entry_store.unverified_n = 0
-        log(Log("info", "loan.checked", (("entries", received_count),)))
 
 
 async def _discard_state(

@@ -117,7 +117,9 @@ class Parts:
                 nursery.start_soon(Tunnels(self.links, self.driver).run)
                 if self.discovery is not None:
                     nursery.start_soon(self.discovery.run)
-                nursery.start_soon(partial(verify_bootstrap, self.store, self.driver, self.log))
+                nursery.start_soon(
+                    verify_bootstrap, self.store, self.driver, self.log, self.pruner.lock
+                )
                 software = ("software", self.config.software)
                 self.log(Log("info", "node.started", (("listen", self.bound), software)))
                 # If the caller is already cancelled, nobody would ever cancel the shielded scope.

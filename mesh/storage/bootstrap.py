@@ -28,6 +28,7 @@ from mesh.core.chunks import (
 from mesh.storage.bundles import BUNDLE_ENTRIES, count_fitting, pack_entries, unpack_entries
 from mesh.storage.log import Log, entry_row, is_bundle
 from mesh.storage.rules import bundle_checksum
+from mesh.storage.schema import delete_pruning
 from mesh.storage.transaction import put_snapshot
 
 _TOUCHES: Final = (
@@ -220,4 +221,4 @@ def delete_log(connection: sqlite3.Connection) -> None:
     """Delete the log and everything derived from it."""
     for table in ("log", "touch", "worknode", "proof", "snapshot", "page"):
         connection.execute(f"DELETE FROM {table}")  # noqa: S608 - names of ours
-    connection.execute("DROP TABLE IF EXISTS pruning")
+    delete_pruning(connection)

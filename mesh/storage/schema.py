@@ -172,6 +172,12 @@ def put_pruning(connection: sqlite3.Connection, data: bytes) -> None:
     connection.execute(f"PRAGMA user_version = {PRUNED_FORMAT + len(MIGRATIONS)}")
 
 
+def delete_pruning(connection: sqlite3.Connection) -> None:
+    """Make the database an unpruned one, in the transaction that deletes its log."""
+    connection.execute("DROP TABLE IF EXISTS pruning")
+    connection.execute(f"PRAGMA user_version = {len(MIGRATIONS)}")
+
+
 def _migrations_done(version: int) -> int:
     return version - PRUNED_FORMAT if version > PRUNED_FORMAT else version
 

@@ -12,14 +12,16 @@ member gets an empty part now and then, which every version answers with its nex
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from capability.errors import FormError
 from capability.form import binary, record, unsigned
 from capability.ids import NodeKey
+from capability.pruning import Order
 from crdt.classes import define, field, frozen
 from crdt.codec import Value
+from mesh.core.chunks import PRUNING, encode_chunk
 from mesh.core.effects import Effect, Send
 from mesh.core.inputs import Now
 from mesh.core.limits import MESSAGE_BYTES_MAX
@@ -123,6 +125,8 @@ class BootstrapSender:
     encode: Callable[[BootstrapData], bytes]
     #: Keeps the link to a node for a few seconds; a large mesh would close it as surplus.
     pin_link: Callable[[NodeKey, Now], list[Effect]]
+    #: The order of pruning that the peer on each link has followed.
+    orders: Mapping[int, Order] = field(factory=dict)
     #: The transfer on each link, the oldest first.
     transfers: dict[int, _Transfer] = field(factory=dict)
     #: The peer on each link.
@@ -190,6 +194,9 @@ class BootstrapSender:
 
     def _export(self, request: BootstrapRequest | RangeRequest) -> Iterator[bytes]:
         """Yield the stream, from what is on disk when the transfer begins."""
+        pruning = self.replica.entry_store.ledger.pruning
+        if pruning is not None and not _is_backfill(request):
+            yield encode_chunk(PRUNING, data=pruning.encode())
         if isinstance(request, BootstrapRequest):
             yield from self.reader.export_all()
         elif request.until:
@@ -251,7 +258,7 @@ class BootstrapSender:
         # A node with unverified bootstrap data of its own must not pass it on.
         if replica.table.last < BOOTSTRAP_ENTRIES_MIN or entry_store.unverified_n:
             return False
-        if entry_store.ledger.pruning is not None:
+        if not self._suits_pruning(link, message):
             return False
         reads_pages = self.peers[link].features & FEATURE_EVICTED_FILES
         if replica.store.pages and not reads_pages and not _is_backfill(message):
@@ -262,6 +269,14 @@ class BootstrapSender:
             return message.after <= message.until <= replica.table.last
         # Entries that are reapplied at start-up need the log.
         return not (entry_store.table.adopted or entry_store.table.parked or replica.forked())
+
+    def _suits_pruning(self, link: int, request: BootstrapRequest | RangeRequest) -> bool:
+        ledger = self.replica.entry_store.ledger
+        order = None if ledger.pruning is None else ledger.pruning.order
+        if _is_backfill(request):
+            # The request has local numbers, which every pruning changes.
+            return self.orders.get(link) == order
+        return order is None or ledger.is_keeper(order.keeper)
 
 
 def parts_of(pieces: Iterator[bytes]) -> Iterator[bytes]:

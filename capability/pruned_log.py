@@ -1,0 +1,46 @@
+"""Checks of a stored log against its pruning. A blanked body has no signature of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from capability.entry import KIND_DATA, Entry
+from capability.errors import FormError
+from capability.ids import ID_BYTES, body_hash
+from capability.keys import verify
+from capability.pruning import Manifest, Pruning, decode_pruning
+
+
+def signed_pruning(data: bytes, mesh_id: bytes) -> Pruning:
+    """Decode a stored pruning, and verify its signature, but not its signer. Raises FormError."""
+    pruning = decode_pruning(data)
+    if not pruning.order.is_signed(mesh_id, verify):
+        raise FormError(f"the order of pruning {pruning.order.generation} has a bad signature")
+    return pruning
+
+
+def kept_ids(manifest: Manifest) -> Iterator[bytes]:
+    return (manifest.kept[at : at + ID_BYTES] for at in range(0, len(manifest.kept), ID_BYTES))
+
+
+def has_listed_body(entry: Entry, pruning: Pruning | None) -> bool:
+    """Whether an entry has the blanked body that *pruning* lists, or else the signed one."""
+    listed = None if pruning is None else pruning.manifest.blanked.get(entry.id)
+    if listed is None:
+        return not entry.is_blanked
+    return entry.header.kind == KIND_DATA and body_hash(entry.body) == listed
+
+
+def check_log(entries: Iterable[Entry], pruning: Pruning | None) -> None:
+    """Raise FormError unless a log has the kept entries, and then only those beyond the floors."""
+    kept = iter(()) if pruning is None else kept_ids(pruning.manifest)
+    for n, entry in enumerate(entries, start=1):
+        if not has_listed_body(entry, pruning):
+            raise FormError(f"the body of entry {n} is neither signed nor listed by a pruning")
+        header, listed = entry.header, next(kept, None)
+        floor = 0 if pruning is None else pruning.manifest.floor(header.author, header.lane)
+        is_in_place = header.seq > floor if listed is None else entry.id == listed
+        if not is_in_place:
+            raise FormError(f"entry {n} is not the one that the pruning keeps there")
+    if next(kept, None) is not None:
+        raise FormError("entries that the pruning keeps are missing")
