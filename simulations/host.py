@@ -29,7 +29,7 @@ from mesh.core.effects import (
     StoreRange,
 )
 from mesh.core.errors import MeshError, RemoteError, StorageError
-from mesh.core.inputs import Address, Found, Input, Now, Submit, Tick
+from mesh.core.inputs import Address, Found, Input, Now, Submit, Swapped, Tick
 from mesh.core.limits import BATCH_INPUTS_MAX, TICK_MS_MIN
 from mesh.core.records import Record
 from mesh.engine.engine import Engine, EngineConfig
@@ -201,6 +201,13 @@ class Host:
         self.inbox.extend(self.hints.values())
         effects = self.running.start(self.now)
         self._finish_batch((), effects + self.running.flush(self.now))
+        self._process_inbox()
+
+    def reload(self, swapped: Swapped) -> None:
+        """Go on with a pruned database, in a batch of its own."""
+        effects = self.step([(self.now, swapped)], self.now)
+        self.world.watch.reloaded(self)
+        self._finish_batch((swapped,), effects)
         self._process_inbox()
 
     def die(self, *, is_power_loss: bool = False, keeps: bool | None = None) -> None:

@@ -145,12 +145,13 @@ class SharedDecoder:
         return () if data is None or data.parsed is None else data.parsed
 
     def data(self, entry: Entry) -> Data | None:
-        """Decode a data entry's body, else None. Cached by the id, which covers the body."""
+        """Decode a data entry's body, else None. The id covers the body unless it is blanked."""
+        key = entry.body if entry.is_blanked else entry.id
         try:
-            return self._bodies[entry.id]
+            return self._bodies[key]
         except KeyError:
             data = data_of(entry)
-            found = self._bodies[entry.id] = None if data is None else parsed(data)
+            found = self._bodies[key] = None if data is None else parsed(data)
             return found
 
     def message(self, data: bytes, *, size_max: int) -> Message | Unknown:

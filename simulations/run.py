@@ -25,6 +25,7 @@ from simulations.coverage import Coverage
 from simulations.faults import FAULTS, GROUPS, kinds
 from simulations.latency import MODELS
 from simulations.overlay import CHOSEN, edges_of
+from simulations.pruning.pruners import Pruners
 from simulations.regional_work import WorkSharingLoad
 from simulations.strike import SECOND_US, Strike, draw_schedule
 from simulations.strike_syntax import StrikeContext, parse_strikes
@@ -228,7 +229,7 @@ def simulate(
         raises: Whether an unexpected exception propagates instead of becoming a violation.
     """
     world = World(plan.seed, latency=MODELS[plan.latency], signatures=plan.signatures)
-    if _has_agents(plan):
+    if _has_agents(plan) or plan.load.prune_every_s:
         world.beat_ms = BEAT_MS
     checkers = [make(world) for make in CHECKERS.values()]
     coverage = Coverage(checkers)
@@ -398,6 +399,8 @@ def is_settled(world: World) -> bool:
     honest = world.honest
     if not all(host.is_up for host in honest):
         return False
+    if _is_pruning(world):
+        return False
     keys = {host.signer.public for host in honest}
     roots = honest[0].running.replica.port.roots()
     for host in honest:
@@ -408,6 +411,14 @@ def is_settled(world: World) -> bool:
         if not all(sync.in_sync for sync in syncs) or (not syncs and len(honest) > 1):
             return False
     return not _has_blocked_writer(world)
+
+
+def _is_pruning(world: World) -> bool:
+    """Whether an honest host has yet to finish a rewrite, follow an order or write its stubs."""
+    if any(isinstance(it, Pruners) and not it.is_idle for it in world.watch.watchers):
+        return True
+    engines = (host.running for host in world.honest)
+    return any(it.machines.prunings.attempt() or it.replica.stubs for it in engines)
 
 
 def _has_blocked_writer(world: World) -> bool:

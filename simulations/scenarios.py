@@ -241,6 +241,18 @@ SCENARIOS: Final[dict[str, Scenario]] = {
         # Agents bring heartbeats, from which hosts learn the size of the mesh.
         load=Load(0.05, 0.02, agents=1),
     ),
+    "pruning": Scenario(
+        "the mesh is pruned repeatedly while members come and go",
+        nodes=4,
+        minutes=1.0,
+        faults=(
+            *("drift", "step", "freeze"),
+            *("halves", "isolated", "bridge", "one_way", "slow_link", "reset"),
+            *("disk_full", "slow_disk", "torn_commit", "snapshot", "snapshot_damage"),
+            *("pause", "kill", "power_loss"),
+        ),
+        load=Load(0.0, 0.0, intruders=0, prune_every_s=11.0),
+    ),
     "calm": Scenario("no faults; measures the cost of the workload alone", strikes=_no_faults),
     "partition": Scenario(
         "four hosts with agents are split in two; answers in seconds",

@@ -19,6 +19,8 @@ from mesh.core.inputs import Input, Submit
 from mesh.core.records import Record
 
 if TYPE_CHECKING:
+    from mesh.core.errors import MeshError
+    from mesh.replica.pruning.rewrite import Rewrite
     from simulations.host import Host
     from simulations.pipe import End
     from simulations.world import World
@@ -63,6 +65,15 @@ class Watcher:
         With *lost_data*, the new disk is an older copy or only the readable part. Otherwise nothing
         is lost, but a repair may have set some of the host's own entries aside.
         """
+
+    def swapping(self, host: Host, rewrite: Rewrite) -> None:
+        """Called when a pruned database is complete, just before it replaces a host's old one."""
+
+    def reloaded(self, host: Host) -> None:
+        """Called when a running host has loaded its pruned database, before that step's I/O."""
+
+    def pruning_failed(self, host: Host, error: MeshError) -> None:
+        """Called when a host gives up an attempt to prune, and keeps its data."""
 
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:
         """Called when a host's disk commit completes, before dependent messages are sent."""
@@ -121,6 +132,9 @@ class Watch:
     stepped: Callable[..., None] = _ignore
     recorded: Callable[..., None] = _ignore
     disk_replaced: Callable[..., None] = _ignore
+    swapping: Callable[..., None] = _ignore
+    reloaded: Callable[..., None] = _ignore
+    pruning_failed: Callable[..., None] = _ignore
     committed: Callable[..., None] = _ignore
     answered: Callable[..., None] = _ignore
     emitted: Callable[..., None] = _ignore

@@ -22,6 +22,7 @@ from simulations.checkers.fresh_progress import FreshProgress
 from simulations.delegation import DelegationLoad
 from simulations.files import FileLoad
 from simulations.intruder import Intruder
+from simulations.pruning.members import PruningLoad
 from simulations.regional_work import WorkSharingLoad
 from simulations.watch import Watcher
 from simulations.writes import WriteGenerator
@@ -86,6 +87,8 @@ class Load:
     files: int = 0
     #: Whether the regional agents report their progress.
     reports: bool = False
+    #: The mean time between prunings, which bring their own writes; see `simulations.pruning`.
+    prune_every_s: float = 0.0
 
     def scaled(self, pace: float) -> Load:
         """Return a copy of these workload settings with the write rates multiplied by *pace*."""
@@ -113,6 +116,7 @@ class Workload(Watcher):
     _generator: WriteGenerator = field(init=False)
     _intruders: list[Intruder] = field(factory=list)
     _agents: Agents | None = None
+    _pruning: PruningLoad | None = None
     work_sharing: WorkSharingLoad | None = None
 
     def __attrs_post_init__(self) -> None:
@@ -145,6 +149,9 @@ class Workload(Watcher):
             self.work_sharing.delegation = DelegationLoad(self.world) if load.is_confined else None
             self.work_sharing.progress_checker = FreshProgress(self.world) if load.reports else None
             self.work_sharing.start()
+        if self.load.prune_every_s:
+            self._pruning = PruningLoad(self.world, self.load.prune_every_s)
+            self._pruning.start()
         if self.load.files:
             FileLoad(self.world, self.load.files).start()
         for host in self.world.hosts:
@@ -158,6 +165,8 @@ class Workload(Watcher):
             intruder.stop()
         if self._agents is not None:
             self._agents.stop()
+        if self._pruning is not None:
+            self._pruning.stop()
         if self.work_sharing is not None:
             self.work_sharing.stop()
 

@@ -18,7 +18,7 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Sequence
 from random import Random
 from struct import Struct
-from typing import Any, Final
+from typing import Any, Final, TypeVar, cast
 
 from attrs import define, evolve, field
 
@@ -26,8 +26,10 @@ from capability.bodies import MEMBER
 from capability.keys import SeedSigner
 from capability.ticket import Ticket
 from mesh.core.effects import Reply
+from mesh.core.errors import Denied
 from mesh.core.inputs import EVENTUAL, Input, Received, Submit
 from mesh.core.writes import Write
+from mesh.replica.transient import ephemeral_label
 from mesh.storage.memory import MemoryStore
 from simulations import homes
 from simulations.conditions import NetworkConditions
@@ -52,6 +54,7 @@ SECOND_US: Final = 1_000_000
 
 Action = Callable[..., None]
 Groups = Collection[int]
+_W = TypeVar("_W", bound=Watcher)
 _PREFIX: Final = Struct("<QIH")
 
 
@@ -130,6 +133,14 @@ class World:
         self.network = Network(self, NetworkConditions(self.latency, self.watch.fault_injected))
         self.decoder = SharedDecoder(SCHEMES[self.signatures]())
         self.doctor = Doctor(self)
+
+    def one(self, kind: Callable[[World], _W]) -> _W:
+        """Return the world's only watcher of a class, which the first call adds."""
+        for watcher in self.watch.watchers:
+            if type(watcher) is kind:
+                return cast("_W", watcher)
+        self.watch.add(added := kind(self))
+        return added
 
     # -- time -----------------------------------------------------------------------------------
 
@@ -262,21 +273,30 @@ class World:
         by: Host,
         region: str = "",
         is_open: bool = True,
+        for_ms: int | None = None,
         then: Callable[[Host], object],
     ) -> None:
         """
         Request a ticket from *by*, start a new member with it, and pass that to *then*.
 
+        With *for_ms*, the member is an ephemeral machine whose grant lasts that long.
         Nothing happens if *by* is Byzantine, refuses, or dies before it replies.
         """
         if by.attacker is not None:
             return
         seed = seed_of(self.seed, f"ticket {name}")
         request = homes.invitation_request(by, SeedSigner(seed), by.next_request())
+        if for_ms is not None:
+            request = evolve(request, exp_ms=by.now.wall_ms + for_ms, label=ephemeral_label(name))
 
         def enter(ticket: Ticket) -> None:
             host = self.add(name, region, is_open=is_open)
-            homes.create_from_ticket(host, ticket)
+            try:
+                homes.create_from_ticket(host, ticket)
+            except Denied:
+                # The inviter's clock or disk was so slow that the grant has expired.
+                host.is_honest, host.is_gone = False, True
+                return
             host.start()
             host.add_peer(by.address)
             then(host)

@@ -15,6 +15,7 @@ from attrs import define, field
 
 from capability.ids import NodeKey
 from simulations.checkers.checker import Checker
+from simulations.pruning.history import generation_of
 
 if TYPE_CHECKING:
     from mesh.core.effects import Effect
@@ -30,8 +31,8 @@ SAMPLE_ONE_IN: Final = 509
 #: Remembered states; the oldest is evicted first.
 STATES_MAX: Final = 4_096
 
-#: Both frontier roots, and the ids of the parked entries.
-EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...]]
+#: Both frontier roots, the ids of the parked entries, and the generation of the pruning.
+EntrySet: TypeAlias = tuple[bytes, bytes, tuple[bytes, ...], int]
 
 
 @define(eq=False)
@@ -59,7 +60,7 @@ class Agreement(Checker):
         replica = host.running.replica
         ids = replica.table.ids
         parked = tuple(sorted(ids[n] for n in replica.table.parked))
-        entry_set = (*replica.port.roots(), parked)
+        entry_set = (*replica.port.roots(), parked, generation_of(host))
         state = replica.state_hash()
         known = self._states.get(entry_set)
         if known is not None:

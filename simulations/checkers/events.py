@@ -45,6 +45,9 @@ class Events(Checker):
         # Replay at start-up emits no events: a returning subscriber has a cursor, but no state.
         self._subscribers[host.number] = _Subscriber(_hash_all(host.running.replica.store))
 
+    def reloaded(self, host: Host) -> None:
+        self.started(host)
+
     def emitted(self, host: Host, events: Sequence[Event]) -> None:
         subscriber, store = self._subscribers[host.number], host.running.replica.store
         for event in events:

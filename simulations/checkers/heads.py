@@ -45,6 +45,9 @@ class Heads(Checker):
     def started(self, host: Host) -> None:
         self._arrivals[host.number] = _Arrivals()
 
+    def reloaded(self, host: Host) -> None:
+        self.started(host)
+
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         del inputs
         if not host.is_honest:

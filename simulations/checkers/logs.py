@@ -70,6 +70,9 @@ class CausalOrder(Checker):
         for stored in host.disk.store.entries():
             self._add_entry(host, stored.entry)
 
+    def reloaded(self, host: Host) -> None:
+        self.started(host)
+
     def recorded(self, host: Host, records: Sequence[Record]) -> None:
         if host.is_honest:
             for record in records:
@@ -88,7 +91,7 @@ class CausalOrder(Checker):
         if follows and header.author in self._honest and header.seq > 1:
             follows = disk.tips.get(key) == header.prev
         self.checks += 1
-        if not follows:
+        if not follows and header.seq > host.running.replica.port.floor(*key):
             self.fail(host, f"{_name(entry)} is on disk without its predecessor")
         if before is not None and header.seq > 1 and header.hlc <= before.hlc:
             self.fail(host, f"{_name(entry)} has no later timestamp than its predecessor")

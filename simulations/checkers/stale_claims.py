@@ -21,6 +21,7 @@ from mesh.gossip.exchange import all_rows
 from mesh.gossip.messages import Entries, Get, Hello, Rows
 from simulations.checkers.checker import Checker
 from simulations.identity import tag_of
+from simulations.pruning.history import generation_of
 
 if TYPE_CHECKING:
     from mesh.core.effects import Effect
@@ -35,10 +36,15 @@ class _Transfer:
 
     peer: Host
     rows: list[FrontierRow]
+    generation: int
     missing: int = 0
     #: The host has answered the peer's rows with a request.
     has_begun: bool = False
     stalls_ms: int = 0
+
+    @classmethod
+    def of(cls, peer: Host) -> _Transfer:
+        return cls(peer, all_rows(peer.running.replica.port), generation_of(peer))
 
 
 @define(eq=False)
@@ -66,9 +72,18 @@ class NoStaleClaims(Checker):
     def started(self, host: Host) -> None:
         self._hosts[host.number] = _Observed()
 
+    def reloaded(self, host: Host) -> None:
+        # It catches up as on new links.
+        seen = self._hosts[host.number] = _Observed(news_ms=host.now.mono_ms)
+        peers = {it.signer.public: it for it in self.world.honest if it.is_up}
+        for link, state in host.running.links.items():
+            if state.hello is not None and state.peer in peers:
+                self._offered[link] = _Transfer.of(peers[state.peer])
+                self._connected(host, seen, link)
+
     def sent(self, host: Host, end: End, data: bytes) -> None:
         if tag_of(data) == TAGS[Hello] and host.is_honest and end.far is not None:
-            self._offered[end.far.link] = _Transfer(host, all_rows(host.running.replica.port))
+            self._offered[end.far.link] = _Transfer.of(host)
 
     def stepped(self, host: Host, inputs: Sequence[Input], effects: Sequence[Effect]) -> None:
         now_ms = host.now.mono_ms
@@ -135,6 +150,8 @@ def _missing(host: Host, transfer: _Transfer) -> int:
     """Count the entries that *host* lacks; 0 if a fork or a revocation may have voided some."""
     if not (transfer.peer.is_up and transfer.peer.is_honest):
         return 0
+    if not generation_of(host) == generation_of(transfer.peer) == transfer.generation:
+        return 0  # Only a rewrite brings entries across a pruning; `no rerun` checks that wait.
     own, theirs = host.running.replica.port, transfer.peer.running.replica.port
     missing = 0
     for row in transfer.rows:

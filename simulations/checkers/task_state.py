@@ -122,6 +122,9 @@ class TaskViews(Watcher):
             self._changed[host.number] = store.follow()
             self._changed[host.number].update(store.worknodes)
 
+    def reloaded(self, host: Host) -> None:
+        self.started(host)
+
     def committed(self, host: Host, effects: Sequence[Effect]) -> None:
         changed = self._changed.get(host.number)
         if not changed or not host.is_honest:

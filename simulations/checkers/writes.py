@@ -30,6 +30,7 @@ from mesh.replica.write.writer import Submitted
 from mesh.worknode import reading
 from simulations.checkers.acknowledgements import Acknowledgements, Cell, Item
 from simulations.checkers.checker import Checker
+from simulations.pruning.history import History
 
 if TYPE_CHECKING:
     from mesh.core.effects import Reply
@@ -107,10 +108,11 @@ class Acknowledged(Checker):
             return
         self.checks += 1
         acknowledged = self._acks.of_host(host)
-        missing = len(acknowledged.entries) - len(store.entries_by_id(list(acknowledged.entries)))
+        log = self.world.one(History).log_of(host)
+        missing = len(acknowledged.entries.keys() - log.keys())
         if missing:
             self.fail(host, f"{missing} acknowledged log entries are not on disk after a restart")
-        sums, appended = self._on_disk(host, rows.values())
+        sums, appended = self._on_disk(host, log.values(), rows.values())
         slack, extra = _unknown(self._acks, host.number)
         for cell in {*acknowledged.sums, *sums}:
             low, high = slack.get(cell, (0, 0))
@@ -122,13 +124,15 @@ class Acknowledged(Checker):
                 what = f"its disk has {appended[item]} appends of the value {item[1]!r}"
                 self.fail(host, f"{what}, but it acknowledged {acknowledged.appended[item]}")
 
-    def _on_disk(self, host: Host, rows: Iterable[bytes]) -> tuple[Counter[Cell], Counter[Item]]:
+    def _on_disk(
+        self, host: Host, log: Iterable[Entry], rows: Iterable[bytes]
+    ) -> tuple[Counter[Cell], Counter[Item]]:
         sums: Counter[Cell] = Counter()
         appended: Counter[Item] = Counter()
-        for stored in host.disk.store.entries():
-            if stored.entry.header.author != host.signer.public:
+        for entry in log:
+            if entry.header.author != host.signer.public:
                 continue
-            for op in self.world.decoder.operations(stored.entry):
+            for op in self.world.decoder.operations(entry):
                 if op is not None and isinstance(op.payload, ops.Increment):
                     sums[op.node, op.payload.ns, op.payload.name] += op.payload.amount
                 elif op is not None and isinstance(op.payload, ops.Append):
@@ -200,7 +204,9 @@ class ExactlyOnce(Checker):
         self._acks = Acknowledgements.of(self.world)
 
     def quiesced(self) -> None:
-        for host in self.world.honest:
+        history = self.world.one(History)
+        # The checkers of pruning compare the other hosts with this one.
+        for host in [history.unpruned()] if history.choices else self.world.honest:
             self._entries(host)
             self._counters(host)
             self._logs(host)
@@ -308,7 +314,10 @@ class ExactlyOnce(Checker):
             if self._has_restored_writer(cell) or self._is_lost(host, cell[0]):
                 continue
             self.checks += 1
-            shown = encode(reading.register(host.running.replica, *cell))
+            value = reading.register(host.running.replica, *cell)
+            if isinstance(value, str) and set(value) == {"*"}:
+                continue  # A stub has restated the value after its erasure.
+            shown = encode(value)
             if shown not in values and shown not in unanswered.get(cell, ()):
                 what = f"field {cell[2]} of item {cell[0].hex()[:8]} is {shown!r}"
                 self.fail(host, f"{what}, but the last acknowledged write was {sorted(values)}")
