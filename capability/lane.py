@@ -192,6 +192,11 @@ class Lane:
             yield first
             first += 1
 
+    def seqs_backwards(self) -> Iterator[int]:
+        """Yield the stored seqs of the main chain, the last first."""
+        yield from range(self._length, self.floor, -1)
+        yield from reversed([*self.seqs(1, min(self.floor, self._length))])
+
     def page_out(self, seq: int, earlier: LanePrefix) -> None:
         """
         Drop the log's entries up to *seq* from memory; they are then read from *earlier*.

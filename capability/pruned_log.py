@@ -31,8 +31,12 @@ def has_listed_body(entry: Entry, pruning: Pruning | None) -> bool:
     return entry.header.kind == KIND_DATA and body_hash(entry.body) == listed
 
 
-def check_log(entries: Iterable[Entry], pruning: Pruning | None) -> None:
-    """Raise FormError unless a log has the kept entries, and then only those beyond the floors."""
+def check_log(entries: Iterable[Entry], pruning: Pruning | None, *, is_whole: bool = True) -> None:
+    """
+    Raise FormError unless a log has the kept entries, and then only those beyond the floors.
+
+    Of a log that is still being downloaded, only the bodies are checked.
+    """
     kept = iter(()) if pruning is None else kept_ids(pruning.manifest)
     for n, entry in enumerate(entries, start=1):
         if not has_listed_body(entry, pruning):
@@ -40,7 +44,7 @@ def check_log(entries: Iterable[Entry], pruning: Pruning | None) -> None:
         header, listed = entry.header, next(kept, None)
         floor = 0 if pruning is None else pruning.manifest.floor(header.author, header.lane)
         is_in_place = header.seq > floor if listed is None else entry.id == listed
-        if not is_in_place:
+        if is_whole and not is_in_place:
             raise FormError(f"entry {n} is not the one that the pruning keeps there")
-    if next(kept, None) is not None:
+    if is_whole and next(kept, None) is not None:
         raise FormError("entries that the pruning keeps are missing")

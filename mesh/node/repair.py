@@ -10,6 +10,13 @@ repaired node cannot fork that log.
 
 from __future__ import annotations
 
+from capability.pruned_log import check_log, signed_pruning
+from capability.entry import Entry, LANE_AUTHORITY
+from capability.errors import FormError
+from capability.data_body import decode_data
+from mesh.replica.write.stubs import META_STUBS, read_stubs
+from mesh.replica.repair.rebuild import PlacedLog
+from mesh.core.chunks import META_BACKFILL
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -69,6 +76,7 @@ _META_DECODERS: Final[dict[str, Callable[[bytes], object]]] = {
     META_STRANDED: decode_set_aside,
     META_REISSUED: decode_progress,
     META_JOIN_CHAIN: read_chain,
+    META_STUBS: lambda data: [decode_data(body) for body in read_stubs(data)],
 }
 #: The errors that decoding corrupt bytes can raise, as in `mesh.replica.state.snapshot`.
 _DECODE_ERRORS: Final = (CapabilityError, CodecError, AssertionError, TypeError, ValueError)
@@ -204,9 +212,20 @@ def refuse_unusable(home: Home) -> None:
 
 
 def _first_unsigned(store: SqliteStore, mesh_id: bytes) -> str:
-    for stored in store.entries():
-        if not Salvage.is_signed(stored.entry, mesh_id):
-            return f"{store.path}: the signature of entry {stored.n} has changed on disk"
+    """Describe the first entry for which neither its author nor the stored pruning vouches."""
+
+    def signed() -> Iterator[Entry]:
+        for stored in store.entries():
+            if not Salvage.is_signed(stored.entry, mesh_id):
+                raise FormError(f"the signature of entry {stored.n} has changed on disk")
+            yield stored.entry
+
+    try:
+        data = store.pruning()
+        pruning = None if data is None else signed_pruning(data, mesh_id)
+        check_log(signed(), pruning, is_whole=store.meta(META_BACKFILL) is None)
+    except FormError as error:
+        return f"{store.path}: {error}"
     return ""
 
 
@@ -279,8 +298,21 @@ def verified_salvage(salvaged: Salvage, mesh_id: bytes, *, is_damaged: bool) -> 
         salvaged.proofs,
         salvaged.unreadable,
         is_damaged,
+        salvaged.pruning,
     )
+    is_signed = _is_decodable(partial(signed_pruning, mesh_id=mesh_id), salvaged.pruning)
+    if salvaged.pruning and not is_signed:
+        remains = evolve(remains, pruning=b"")
+    if salvaged.is_lent and not _has_keepers_pruning(remains.fitted()):
+        # Only the lender vouches for its gaps and blanked bodies.
+        remains = evolve(remains, pruning=None)
     return readable(remains)
+
+
+def _has_keepers_pruning(remains: SalvagedHome) -> bool:
+    ledger = remains.empty_ledger()
+    PlacedLog(ledger).take(it for it in remains.entries if it.header.lane == LANE_AUTHORITY)
+    return ledger.pruning is not None and ledger.is_keeper(ledger.pruning.order.keeper)
 
 
 def write_database(new: Path, salvaged: Salvage, records: Sequence[Record]) -> None:

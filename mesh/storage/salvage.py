@@ -14,13 +14,14 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final
 
-from capability.entry import KIND_GENESIS, Entry, decode_entry, decode_header, verify_entry
-from capability.errors import CapabilityError, FormError
-from capability.ids import NodeKey, body_hash, entry_id
+from capability.entry import KIND_GENESIS, Entry, decode_entry, verify_entry
+from capability.errors import CapabilityError
+from capability.ids import NodeKey, entry_id
 from crdt.classes import define, field
 from crdt.codec import decode
 from crdt.errors import CodecError
 from mesh.storage.bundles import BUNDLE_ENTRIES, unpack_entries
+from mesh.storage.log import read_entry
 from mesh.storage.packing import pack_gap
 from mesh.storage.schema import is_environment_error
 from mesh.storage.wal import heal, wal_of
@@ -48,6 +49,7 @@ META_KEYS: Final = (
     "stranded_rows",
     "former",
     "restored",
+    "stubs",
 )
 
 
@@ -63,6 +65,11 @@ class Salvage:
     #: Event rows from which subscribers can resume.
     events: list[tuple[int, int, bytes]] = field(factory=list)
     unreadable: int = 0
+    #: The stored pruning; empty if the log is pruned but that is unreadable.
+    pruning: bytes | None = None
+    #: Whether the log is a loan that has not been verified.
+    is_lent: bool = False
+    lost_first_page: bool = False
 
     @staticmethod
     def is_signed(entry: Entry, mesh_id: bytes) -> bool:
@@ -111,6 +118,7 @@ def salvage(path: Path) -> Salvage:
     salvaged = Salvage()
     if not _has_tables(path):
         _replace_first_page(path)
+        salvaged.lost_first_page = True
     if path.exists() and _has_tables(path):
         with closing(_open(path)) as connection:
             _read(connection, path, salvaged)
@@ -158,7 +166,9 @@ def _replace_first_page(path: Path) -> None:
 
 
 def _read(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> None:
-    _read_log(connection, path, salvaged)
+    count = _read_log(connection, path, salvaged)
+    salvaged.is_lent = any(_rows(connection, salvaged, "SELECT 1 FROM meta WHERE key = 'lent'"))
+    _read_pruning(connection, salvaged, is_whole=count == len(salvaged.entries))
     for key in META_KEYS:
         for row in _rows(connection, salvaged, "SELECT value FROM meta WHERE key = ?", key):
             if isinstance(row[0], bytes):
@@ -177,7 +187,21 @@ def _read(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> None
         salvaged.events.append(row)
 
 
-def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> None:
+def _read_pruning(connection: sqlite3.Connection, salvaged: Salvage, *, is_whole: bool) -> None:
+    if any(_rows(connection, salvaged, "SELECT 1 FROM sqlite_master WHERE name = 'pruning'")):
+        rows = _rows(connection, salvaged, "SELECT data FROM pruning")
+        salvaged.pruning = b"".join(data for (data,) in rows if isinstance(data, bytes))
+        return
+    # A replaced first page does not list that table.
+    ids = {entry.id for entry in salvaged.entries}
+    has_gap = any(it.header.seq > 1 and it.header.prev not in ids for it in salvaged.entries)
+    is_blanked = any(entry.is_blanked for entry in salvaged.entries)
+    if salvaged.lost_first_page and (is_blanked or (is_whole and has_gap)):
+        salvaged.pruning = b""
+
+
+def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> int:
+    """Add the readable entries to *salvaged*, and return the last local number that was found."""
     size = path.stat().st_size + (wal_of(path).stat().st_size if wal_of(path).exists() else 0)
     seen: set[bytes] = set()
     query = "SELECT header, sig, body, seq FROM log WHERE n = ?"
@@ -201,6 +225,7 @@ def _read_log(connection: sqlite3.Connection, path: Path, salvaged: Salvage) -> 
         salvaged.entries += fresh
     # A failure after the last row found does not prove that a row ever existed there.
     salvaged.unreadable += sum(1 for n in failed if n < last) or bool(failed)
+    return last
 
 
 def _read_chain(salvaged: Salvage) -> None:
@@ -236,12 +261,9 @@ def _entry(row: tuple[Any, ...]) -> Entry | None:
     if not all(isinstance(part, bytes) for part in row):
         return None
     try:
-        header = decode_header(header_bytes)
-    except FormError:
+        return read_entry((0, entry_id(header_bytes), header_bytes, signature, body, 0))
+    except ValueError:
         return None
-    if body_hash(body) != header.body_hash:
-        return None
-    return Entry(entry_id(header_bytes), header, header_bytes, signature, body)
 
 
 def _rows(

@@ -89,6 +89,10 @@ async def leave(context: Context, args: LeaveArgs) -> LeaveResult:
                 "the node is not running, so its latest writes would not reach other members",
                 hint="start it (`mesh up`), or abandon the unsent writes with --force",
             )
+    if ledger.pruning is not None and ledger.is_keeper(node.node_key):
+        context.warn(
+            "this node is the keeper: to prune again, run `mesh recover` on another member"
+        )
     result: LeaveResult = {
         "node_id": node.node_key.hex(),
         "name": node.name,

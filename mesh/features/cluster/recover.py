@@ -9,7 +9,7 @@ from capability.errors import TicketError
 from capability.ids import NodeKey
 from capability.keys import SeedSigner
 from capability.recovery import recovery_key
-from mesh.core.errors import Denied, MeshError, Precondition, UsageError
+from mesh.core.errors import Denied, MeshError, Precondition, Unavailable, UsageError
 from mesh.core.inputs import TakeIn
 from mesh.features.access.revocation import Impact, impact_of, parse_since
 from mesh.features.cluster.handlers import status_of
@@ -68,6 +68,8 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
             "code to take control of the mesh",
             hint="start another member (`mesh up`), or use --alone if nobody else is recovering",
         )
+    if not args["alone"]:
+        _require_followed(context)
     since_ms = parse_since(args["since"], now.wall_ms)
     plan = plan_takeover(replica.entry_store, signer.public, replica.author, since_ms)
     if not plan.out and _has_recovered_with(replica, signer.public):
@@ -92,6 +94,16 @@ async def recover(context: Context, args: RecoverArgs) -> RecoverResult:
         result["done"] = True
         await _renew_pruning(context)
     return result
+
+
+def _require_followed(context: Context) -> None:
+    """After the takeover, this node could no longer follow the former keeper's order."""
+    attempt = context.node.prunings.attempt()
+    if attempt is not None and attempt.error is None:
+        raise Unavailable(
+            "this node is still following a pruning that a peer has",
+            hint="try again in a moment; if a thief signed that pruning, use --alone",
+        )
 
 
 async def _renew_pruning(context: Context) -> None:

@@ -16,8 +16,9 @@ from attrs import evolve
 
 from capability.entry import Entry, decode_entry
 from capability.errors import CapabilityError
-from capability.ids import ID_BYTES, WorknodeId, body_hash
+from capability.ids import WorknodeId
 from capability.lane import LaneKey, Placement
+from capability.pruned_log import has_listed_body, kept_ids
 from capability.pruning import MANIFEST_BYTES_MAX, Order, Pruning
 from crdt.classes import define, field
 from mesh.core.chunks import META_BACKFILL
@@ -28,6 +29,7 @@ from mesh.core.records import PutEntry, PutMeta, PutProof, PutPruning, Record
 from mesh.replica.pruning import safeguards
 from mesh.replica.pruning.compose import Composed
 from mesh.replica.pruning.exchange import IDS_MAX
+from mesh.replica.pruning.set_aside import set_aside_stubs
 from mesh.replica.replica import RULES_VERSION, Replica
 from mesh.replica.state import snapshot
 from mesh.replica.state.entry_store import META_BOOTSTRAP_FAILED, META_UNVERIFIED, EntryStore
@@ -134,6 +136,7 @@ class Rewrite:
         """
         safeguards.check_floors(self.replica, self.pruning)
         yield from self._store_kept()
+        safeguards.check_own_tips(self.old, self.new)
         yield from self.catch_up()
         for _ in safeguards.check_open_work(self.old, self.new, self._late.named):
             yield None
@@ -159,7 +162,9 @@ class Rewrite:
         self._records.append(snapshot.dump(self.new, rules=RULES_VERSION))
         self._commit()
         self._late.named.update(self.replica.pending.nodes())
-        stubs = self._late.stubs(self.old.store, self.new.store, self.secrets())
+        secrets = self.secrets()
+        for_repair = set_aside_stubs(self.replica, self.new, self._late, secrets)
+        stubs = self._late.stubs(self.old.store, self.new.store, secrets) + for_repair
         loan = (META_UNVERIFIED, META_BACKFILL, META_BOOTSTRAP_FAILED)
         return [stubs_record(self.replica.stubs + stubs), *(PutMeta(key, b"") for key in loan)]
 
@@ -171,7 +176,7 @@ class Rewrite:
 
     def _store_kept(self) -> Steps[None]:
         manifest, ledger = self.pruning.manifest, self.new.ledger
-        ids = (manifest.kept[at : at + ID_BYTES] for at in range(0, len(manifest.kept), ID_BYTES))
+        ids = kept_ids(manifest)
         while batch := list(islice(ids, IDS_MAX)):
             for entry in (yield from self._entries(batch)):
                 header = entry.header
@@ -226,8 +231,7 @@ class Rewrite:
         return entry if entry.id == entry_id else None
 
     def _is_as_listed(self, entry: Entry) -> bool:
-        listed = self.pruning.manifest.blanked.get(entry.id)
-        return not entry.is_blanked if listed is None else body_hash(entry.body) == listed
+        return has_listed_body(entry, self.pruning)
 
     # -- the entries beyond the floors ----------------------------------------------------------
 

@@ -11,6 +11,7 @@ from capability.pruning import Pruning
 from mesh.core.errors import Precondition
 from mesh.replica.pruning.choice import is_task
 from mesh.replica.pruning.compose import Composed
+from mesh.replica.repair.settled import has_diverged
 from mesh.replica.replica import Replica
 from mesh.replica.state.entry_store import EntryStore
 from mesh.worknode.gates import lineage
@@ -26,7 +27,7 @@ class PruningRefused(Precondition):
 def own_log_differs() -> PruningRefused:
     return PruningRefused(
         "the pruning has another version of this node's own log, as after a restore or a copy",
-        hint="stop the node, and run `mesh doctor --repair`",
+        hint="stop the node, and run `mesh doctor --repair`; if that does not help, add --ticket",
     )
 
 
@@ -51,6 +52,16 @@ def check_floors(replica: Replica, pruning: Pruning) -> None:
             if not replica.recovery.is_active:
                 raise own_log_differs()
         elif not lane.holds(*tip):
+            raise own_log_differs()
+
+
+def check_own_tips(old: EntryStore, new: EntryStore) -> None:
+    """On a restored node, refuse a pruning that shows its own last entries to be on a branch."""
+    for key in ((old.author, LANE_AUTHORITY), (old.author, LANE_DATA)):
+        lane = old.ledger.lane(*key)
+        if lane is None or not 0 < len(lane) < new.ledger.floor(key):
+            continue
+        if has_diverged(new, old.read(old.table.number[lane.tip[1]])):
             raise own_log_differs()
 
 

@@ -9,6 +9,10 @@ doctor` with files, the simulator in memory.
 
 from __future__ import annotations
 
+from attrs import evolve
+from capability.pruning import decode_pruning
+from mesh.core.records import PutPruning
+from mesh.replica.repair.kept_entries import pruned_log
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
@@ -52,6 +56,7 @@ class SalvagedHome:
         proofs: Fork proofs, each with its author and lane.
         unreadable: The number of unreadable records.
         is_damaged: Whether anything may be missing. Otherwise the data is intact but outdated.
+        pruning: The stored pruning, which may be unreadable; None if the log is not pruned.
     """
 
     mesh_id: bytes
@@ -62,6 +67,30 @@ class SalvagedHome:
     proofs: Sequence[tuple[NodeKey, int, bytes]]
     unreadable: int
     is_damaged: bool
+    pruning: bytes | None = None
+
+    def fitted(self) -> SalvagedHome:
+        """Return these contents with a pruning and entries that match each other."""
+        if self.pruning is None:
+            return evolve(self, entries=[entry for entry in self.entries if not entry.is_blanked])
+        pruning, entries = pruned_log(self.pruning, self.entries, self.mesh_id)
+        encoded = pruning.encode()
+        unreadable = self.unreadable or int(encoded != self.pruning)
+        return evolve(self, pruning=encoded, entries=entries, unreadable=unreadable)
+
+    def empty_ledger(self) -> Ledger:
+        """Return a ledger for the entries of `fitted` contents."""
+        return Ledger(self.mesh_id, pruning=decode_pruning(self.pruning) if self.pruning else None)
+
+    def beyond_floors(self, author: NodeKey) -> list[Entry]:
+        """Return the entries of *author* that no pruning has settled."""
+        ledger = self.empty_ledger()
+        own = (entry for entry in self.entries if entry.header.author == author)
+        return [entry for entry in own if not _is_kept(ledger, entry)]
+
+
+def _is_kept(ledger: Ledger, entry: Entry) -> bool:
+    return entry.header.seq <= ledger.floor((entry.header.author, entry.header.lane))
 
 
 @frozen
@@ -90,7 +119,7 @@ class PlacedLog:
         while left:
             again: list[Entry] = []
             for entry in left:
-                if self.ledger.place(entry.header, entry.id) in (Placement.NEXT, Placement.BRANCH):
+                if _is_kept(self.ledger, entry) or self._fits(entry):
                     self.ledger.add(entry)
                     self.placed.append(entry)
                 else:
@@ -99,6 +128,9 @@ class PlacedLog:
                 break
             left = again
         self.left += left
+
+    def _fits(self, entry: Entry) -> bool:
+        return self.ledger.place(entry.header, entry.id) in (Placement.NEXT, Placement.BRANCH)
 
 
 def rebuild(
@@ -117,11 +149,12 @@ def rebuild(
     Raises:
         StorageError: More than `SET_ASIDE_BYTES_MAX` would have to be set aside.
     """
+    salvaged = salvaged.fitted()
     sent = sent_heights(salvaged)
     unsent: list[Entry] = []
     if not salvaged.is_damaged or salvaged.meta.get(META_BLOCKED):
         # These entries conflict with the peers' copy and were never sent, so they can be re-signed.
-        own = [e for e in salvaged.entries if e.header.author == author]
+        own = salvaged.beyond_floors(author)
         unsent = [e for e in own if not may_be_replicated(e, sent)]
     log = _place_entries(salvaged, unsent)
     if orphans := _orphans(log, author, sent):
@@ -151,7 +184,7 @@ def rebuild(
 
 
 def _place_entries(salvaged: SalvagedHome, unsent: Iterable[Entry]) -> PlacedLog:
-    log, aside = PlacedLog(Ledger(salvaged.mesh_id)), {entry.id for entry in unsent}
+    log, aside = PlacedLog(salvaged.empty_ledger()), {entry.id for entry in unsent}
     log.take(entry for entry in salvaged.entries if entry.id not in aside)
     return log
 
@@ -167,6 +200,7 @@ def _orphans(log: PlacedLog, author: NodeKey, sent: Sequence[int] | None) -> lis
         entry.header.seq
         for entry in own
         if entry.header.leaf
+        and not _is_kept(log.ledger, entry)
         and log.ledger.grant(entry.header.leaf) is None
         and not may_be_replicated(entry, sent)
     ]
@@ -181,6 +215,7 @@ def records_of(
         PutEntry(n, entry, touched_by(data_of(entry)), own=entry.header.author == author)
         for n, entry in enumerate(placed, start=1)
     ]
+    records += [PutPruning(salvaged.pruning)] if salvaged.pruning else []
     records += [PutMeta(key, value) for key, value in metas.items() if value]
     records += [PutPending(slot, data) for slot, data in salvaged.pending]
     records += [PutPeer(node, data) for node, data in salvaged.peers]

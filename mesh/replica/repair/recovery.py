@@ -42,6 +42,7 @@ from mesh.core.inputs import Now
 from mesh.core.ports import LogReader
 from mesh.core.records import PutEntry, PutMeta, Record
 from mesh.core.status_texts import DIVERGED, RECOVERING
+from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.session_grants import SessionGrants
@@ -134,7 +135,13 @@ class Recovery:
 
     def _holds(self, head: SignedHeader) -> bool:
         lane = self.entry_store.ledger.lane(self.author, head.header.lane)
-        return lane is not None and lane.holds(head.header.seq, head.id)
+        seq = head.header.seq
+        return lane is not None and (lane.holds(seq, head.id) or lane.is_pruned(seq))
+
+    def _awaits_order(self) -> bool:
+        """Whether the stored pruning is not the keeper's, as after a repair of a damaged one."""
+        ledger = self.entry_store.ledger
+        return ledger.pruning is not None and not ledger.is_keeper(ledger.pruning.order.keeper)
 
     def is_original_running(self) -> bool:
         """
@@ -170,7 +177,7 @@ class Recovery:
             return not self.absent()
         if not self.reported_heads or (self.mode != WAIT_FOR_ONE and self.absent()):
             return False
-        return self.has_all_reported()
+        return self.has_all_reported() and not self._awaits_order()
 
     def has_all_reported(self) -> bool:
         """Whether every own entry that peers have reported so far is stored locally again."""
@@ -184,6 +191,8 @@ class Recovery:
         if names:
             more = f" and {len(names) - _NAMED_MAX} more" if len(names) > _NAMED_MAX else ""
             cause = f"{', '.join(names[:_NAMED_MAX])}{more} to report how much of its log they have"
+        elif self._awaits_order():
+            cause = "a peer to send the keeper's pruning"
         else:
             cause = "its own entries to come back from its peers"
         return f"{RECOVERING}: before it writes again it waits for {cause}"
@@ -202,7 +211,10 @@ class Recovery:
         records: list[Record] = []
         fresh: list[Entry] = []
         resigner = _Resigner(self.entry_store, signer, mesh_id, body_of)
+        settled = Settled.of(self.entry_store, self.set_aside)
         for original in sorted(self.set_aside, key=lambda e: (e.header.lane, e.header.seq)):
+            if original.id in settled.pruned:
+                continue
             entry = resigner.place(original)
             if entry is not None:
                 n, touched, _ = self.entry_store.add(entry, wall_ms=0)
@@ -211,7 +223,8 @@ class Recovery:
         records += [PutMeta(key, b"") for key in _RECOVERY_META_KEYS]
         self.mode, self.set_aside = b"", ()
         fields = (("entries", len(fresh)), ("signed_anew", resigner.resigned_count))
-        return [Persist(tuple(records)), Log("info", "node.recovered", fields)], fresh
+        recovered = Log("info", "node.recovered", fields)
+        return [Persist(tuple(records)), *settled.report(), recovered], fresh
 
 
 @define

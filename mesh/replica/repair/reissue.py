@@ -45,9 +45,11 @@ from mesh.replica.repair.recovery import (
     set_aside_error,
 )
 from mesh.replica.repair.rekeyed_rows import META_STRANDED_ROWS, SealedRowFilter, parsed_operations
+from mesh.replica.repair.settled import Settled
 from mesh.replica.state.entry_store import EntryStore
 from mesh.replica.transient import lasting_members
 from mesh.replica.write.writer import Writer
+from mesh.worknode.record import CLAIMABLE, STUB
 from mesh.worknode.store import Origin
 
 #: The old key's set-aside data entries, and which peers to wait for, as in a recovery.
@@ -85,6 +87,7 @@ class Reissue:
     is_in_doubt: bool = False
     row_filter: SealedRowFilter = field(init=False)
     _rewriter: _Rewriter | None = None
+    _settled: Settled | None = None
     #: Members that this node has been in sync with since start-up.
     synced: set[NodeKey] = field(factory=set)
 
@@ -135,21 +138,29 @@ class Reissue:
         self.synced.update(equal)
         return bool(self.synced) and (self.mode == WAIT_FOR_ONE or not self.absent())
 
+    def settled_in(self, entry_store: EntryStore) -> Settled:
+        """Find the entries that were pruned. Those made from buffered writes have no real seq."""
+        logged = (entry for entry in self.entries if entry.id not in self.row_filter.ids)
+        return Settled.of(entry_store, logged)
+
     def run(self, now: Now) -> list[Effect]:
         """
         Reissue the next stranded entries and record the progress, in one commit.
 
-        Those that turned out to be replicated and valid are skipped.
+        Those that turned out to be replicated and valid, or pruned, are skipped.
         """
         assert self.writer.group is None, "the open write batch was signed first"
         effects: list[Effect] = []
         rewriter = self._rewriter = self._rewriter or self._restore_rewriter()
+        settled = self._settled = self._settled or self.settled_in(self.entry_store)
         before = rewriter.lost
         stop = min(self.done + STEP_ENTRIES_MAX, len(self.entries))
         for at in range(self.done, stop):
             entry = self.entries[at]
             n = self.entry_store.table.number.get(entry.id)
             if n is not None and self.entry_store.table.should_apply(n):
+                continue
+            if entry.id in settled.pruned:
                 continue
             seq, write_effects = rewriter.write(entry, now)
             effects += write_effects
@@ -165,8 +176,8 @@ class Reissue:
         count = sum(run[2] for run in self.runs)
         fields = (("entries", len(self.entries)), ("reissued", count), ("lost", self.lost))
         self.entries, self.mode, self.runs, self._rewriter = (), b"", [], None
-        self.done, self.due_ms = 0, None
-        return [*effects, Persist(metas), Log("info", "node.reissued", fields)]
+        self.done, self.due_ms, self._settled = 0, None, None
+        return [*effects, Persist(metas), *settled.report(), Log("info", "node.reissued", fields)]
 
     def _record_run(self, at: int, seq: int) -> None:
         if self.runs:
@@ -178,19 +189,19 @@ class Reissue:
 
     def _restore_rewriter(self) -> _Rewriter:
         """Return the rewriter, with its state from before a restart."""
+        rewriter = _Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
+        lane = self.entry_store.ledger.lane(self.writer.author, LANE_DATA)
         if self.is_in_doubt:
+            rewriter.may_repeat = lane is not None and lane.floor > 0
             for at, seq in already_reissued(self.row_filter, self.writer.author, self.entries):
                 self._record_run(at, seq)
                 self.done = at + 1
             self.is_in_doubt = False
-        rewriter = _Rewriter(self.entry_store, self.writer, self.entries, self.row_filter)
-        lane = self.entry_store.ledger.lane(self.writer.author, LANE_DATA)
         for position, seq, count in self.runs:
             assert lane is not None, "progress is committed together with the entries"
-            for k in range(count):
-                rewriter.remember(
-                    self.entries[position + k], self.entry_store.table.number[lane.at(seq + k)]
-                )
+            for kept in lane.seqs(seq, seq + count - 1):
+                n = self.entry_store.table.number[lane.at(kept)]
+                rewriter.remember(self.entries[position + kept - seq], n)
         return rewriter
 
 
@@ -228,6 +239,8 @@ class _Rewriter:
     row_filter: SealedRowFilter
     #: Operations that cannot be reissued: malformed, or from a newer version.
     lost: int = 0
+    #: Whether earlier copies may have been pruned. Tasks are then created as stubs.
+    may_repeat: bool = False
     #: The new dot of each reissued operation.
     _new_dots: dict[tuple[bytes, int], Dot] = field(factory=dict)
     _at: dict[tuple[bytes, int], bytes] = field(init=False)
@@ -314,6 +327,8 @@ class _Rewriter:
         match op.payload:
             case MultiValue() | SetAdd() | SetRemove():
                 return evolve(op.payload, kills=self._dots(op.payload.kills, entry, data, cite))
+            case Create(kind=kind) if self.may_repeat and kind in CLAIMABLE:
+                return evolve(op.payload, kind=STUB)
             case _:
                 return op.payload
 
@@ -360,7 +375,7 @@ def already_reissued(
     """
     entry_store = row_filter.entry_store
     lane = entry_store.ledger.lane(author, LANE_DATA)
-    own = [lane.at(seq) for seq in range(1, len(lane) + 1)] if lane is not None else []
+    own = [(seq, lane.at(seq)) for seq in lane.seqs(1, len(lane))] if lane is not None else []
     waiting: dict[bytes, deque[tuple[int, list[int]]]] = defaultdict(deque)
     for at, entry in enumerate(entries if own else ()):
         n = entry_store.table.number.get(entry.id)
@@ -369,7 +384,7 @@ def already_reissued(
             ops = [op for _, op in row_filter.remaining(entry, data)]
             waiting[_fingerprint(data, ops)].append((at, _stamps(entry, ops)))
     matches: list[tuple[int, int]] = []
-    for seq, entry_id in enumerate(own if waiting else (), start=1):
+    for seq, entry_id in own if waiting else ():
         entry = entry_store.read(entry_store.table.number[entry_id])
         data = entry_store.data_of(entry)
         ops = [op for _, op in parsed_operations(data)] if data is not None else []

@@ -13,6 +13,7 @@ invalidates everything from there on. Earlier entries stay valid.
 
 from __future__ import annotations
 
+from mesh.replica.write.stubs import META_STUBS
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
@@ -104,8 +105,10 @@ class RetiredKeyData:
             wall_ms: The current time. The clock must have been corrected.
             is_signed: Verifies the signature of an entry that an interrupted repair saved.
         """
+        salvaged = salvaged.fitted()
         sent = sent_heights(salvaged)
-        own = [e for e in salvaged.entries if e.header.author == old.public]
+        own = salvaged.beyond_floors(old.public)
+        unsettled = {entry.id for entry in own}
         data = [entry for entry in own if entry.header.lane == LANE_DATA]
         ahead = _first_future_entry(data, wall_ms)
         first = 1 if ahead is None or _is_in_doubt(salvaged, old.public) else ahead.header.seq
@@ -114,14 +117,14 @@ class RetiredKeyData:
             proofs.append((old.public, LANE_DATA, _closing_proof(ahead, old, salvaged.mesh_id)))
 
         def is_kept(entry: Entry) -> bool:
-            if entry.header.author != old.public:
+            if entry.id not in unsettled:
                 return True
             if entry.header.lane == LANE_AUTHORITY:
                 # A grant that was never sent has admitted nobody.
                 return may_be_replicated(entry, sent)
             return entry.header.seq < first
 
-        log = PlacedLog(Ledger(salvaged.mesh_id))
+        log = PlacedLog(salvaged.empty_ledger())
         log.take(entry for entry in salvaged.entries if is_kept(entry))
         placed = {entry.id for entry in log.placed}
         stranded = [entry for entry in data if entry.id not in placed]
@@ -162,7 +165,7 @@ class RetiredKeyData:
                 f"new one, and the limit is {SET_ASIDE_BYTES_MAX} bytes",
                 hint="keep a copy of the home, and join again with a new --home",
             )
-        names = dict(metas)
+        names = {**metas, META_STUBS: self.salvaged.meta.get(META_STUBS, b"")}
         if self.stranded:
             names |= {
                 META_STRANDED: set_aside,
@@ -194,7 +197,7 @@ def _is_in_doubt(salvaged: SalvagedHome, old: NodeKey) -> bool:
     """Whether peers may have a different version of the log signed by this node's outgoing key."""
     if salvaged.meta.get(META_BLOCKED) or salvaged.meta.get(META_RECOVER):
         return True
-    log = PlacedLog(Ledger(salvaged.mesh_id))
+    log = PlacedLog(salvaged.empty_ledger())
     log.take(salvaged.entries)
     for headers in map(_proof_headers, salvaged.proofs):
         if headers is not None:

@@ -167,7 +167,7 @@ class StartupRows:
         rows = () if self.pending.early else self.pending.rows.values()
         oldest = min((row.hlc for row in rows), default=0)
         lane = self.entry_store.ledger.lane(self.author, LANE_DATA)
-        for seq in range(len(lane) if lane is not None else 0, 0, -1):
+        for seq in lane.seqs_backwards() if lane is not None else ():
             assert lane is not None
             if lane.facts(seq)[0] < oldest:
                 break
